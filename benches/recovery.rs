@@ -100,7 +100,7 @@ fn main() {
                 let mut disk = Ring::open(&folder, &ring::Options::default()).expect("the folder opens");
                 bencher.iter(|| {
                     let recovered = recovery::recover(&mut disk, &recovery::Options::default(), &mut |_| {});
-                    let recovered = recovered.expect("a sound folder");
+                    let recovered = recovered.expect("an intact folder");
                     assert!(recovered.tree.view().node_count() > znodes, "znodes are missing");
                     recovered
                 });

@@ -201,7 +201,7 @@ fn now() -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the call writes one timespec through a valid pointer.
     let failed = unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time) };
-    assert_eq!(failed, 0, "no clock of the thread's time");
+    assert_eq!(failed, 0, "cannot read the thread's CPU clock");
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 

@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_history_with_a_known_beginning_can_be_younger() {
+    fn only_a_history_with_a_known_start_time_can_be_younger() {
         let [first, second] = [(1_700_000_000_000, u64::MAX), (1_700_000_000_016, 0)]
             .map(|(ms, random)| HistoryId::beginning_at(ms, random));
         assert!(second.is_younger_than(first) && !first.is_younger_than(second) && !first.is_younger_than(first));

@@ -26,7 +26,7 @@ fn apache_reads_what_we_write() {
     let options = tree::Options { owners, ..tree::Options::default() };
     let mut reader = SnapReader::new(options, Zxid(0x1_0000_004a), Limits::default());
     reader.push(&body).expect("Apache wrote it");
-    let (mut tree, sessions) = reader.finish().expect("it is complete");
+    let (mut tree, sessions) = reader.finish().expect("the snapshot is complete");
 
     let scratch = tempfile::tempdir().expect("a folder");
     let mut ours = Vec::new();
@@ -35,7 +35,7 @@ fn apache_reads_what_we_write() {
     let (written, text) = (scratch.path().join("body"), scratch.path().join("text"));
     fs::write(&written, &ours).expect("written");
     let run = Command::new(here.join("run")).arg("read").arg(&written).arg(&text).output().expect("it runs");
-    assert!(run.status.success(), "Apache refuses it: {}", String::from_utf8_lossy(&run.stdout));
+    assert!(run.status.success(), "Apache rejects the snapshot: {}", String::from_utf8_lossy(&run.stdout));
     let expected = fs::read_to_string(here.join("apache.txt")).expect("the fixture");
     assert_eq!(fs::read_to_string(&text).expect("written"), expected);
 }

@@ -15,7 +15,7 @@ const ZNODES: usize = 2_000;
 const TURNS: usize = 100;
 
 #[test]
-fn reads_answer() {
+fn reads_are_answered() {
     for op in [OpCode::GET_DATA, OpCode::EXISTS] {
         let mut reads = Reads::new(op, ZNODES, TURNS);
         (0..TURNS).for_each(|_| assert!(reads.answer_one() > 0, "{op:?} has no answer"));
@@ -27,7 +27,7 @@ fn watches_fire() {
     for kind in [WatchKind::Data, WatchKind::Persistent, WatchKind::PersistentRecursive] {
         let mut watches = Watches::new(kind, ZNODES, 1);
         (0..TURNS).for_each(|_| watches.fire_and_renew());
-        assert!(watches.fire(0) > 0, "{kind:?} is silent");
+        assert!(watches.fire(0) > 0, "{kind:?} did not fire");
     }
 }
 
@@ -40,7 +40,7 @@ fn writes_are_committed() {
             writes.commit(&frames);
         }
         let (appends, _) = writes.appends();
-        assert!(appends > 0, "nothing came to the log");
+        assert!(appends > 0, "nothing was logged");
     }
 }
 

@@ -54,7 +54,7 @@ fn against(character: Character, words: &[&str]) -> Ran {
 }
 
 fn number(value: &Value) -> f64 {
-    value.as_f64().unwrap_or_else(|| panic!("{value} is no number"))
+    value.as_f64().unwrap_or_else(|| panic!("{value} is not a number"))
 }
 
 #[test]
@@ -103,23 +103,23 @@ fn errors_fail_the_run_and_have_names() {
 }
 
 #[test]
-fn an_answer_out_of_its_turn_ends_its_connection() {
+fn an_out_of_order_response_closes_its_connection() {
     let ran = against(Character { out_of_turn_at: 500, ..Character::default() }, &[]);
     assert_eq!((ran.code, number(&ran.run["wrong"])), (Some(1), 1.0), "{}", ran.stdout);
     assert!(ran.stdout.contains("response out of order"), "{}", ran.stdout);
 }
 
 #[test]
-fn a_lost_connection_is_counted_and_made_again() {
+fn a_lost_connection_is_counted_and_reopened() {
     let ran = against(Character { close_at: 50, ..Character::default() }, &["--outstanding", "1", "--duration", "1s"]);
     assert_eq!(ran.code, Some(1), "{}", ran.stdout);
     assert_eq!(number(&ran.run["errors"]["connections lost"]), 1.0, "{}", ran.run["errors"]);
     assert_eq!(number(&ran.run["errors"]["CONNECTIONLOSS"]), 1.0, "{}", ran.run["errors"]);
-    assert!(number(&ran.run["operations"]) > 50.0, "the others go on, and it comes back: {}", ran.stdout);
+    assert!(number(&ran.run["operations"]) > 50.0, "the run continues after the loss: {}", ran.stdout);
 }
 
 #[test]
-fn time_in_which_the_server_stands_still_is_in_the_latencies_of_a_fixed_rate() {
+fn latencies_at_a_fixed_rate_include_server_pauses() {
     let still = || Character {
         pause: Some((Duration::from_millis(1000), Duration::from_millis(1000))),
         ..Character::default()
@@ -141,7 +141,7 @@ fn time_in_which_the_server_stands_still_is_in_the_latencies_of_a_fixed_rate() {
 }
 
 #[test]
-fn a_rate_that_is_too_high_is_said_so() {
+fn a_rate_that_is_too_high_is_reported() {
     // The responder pauses from the middle of the run until after its end.
     let still =
         Character { pause: Some((Duration::from_millis(500), Duration::from_millis(1500))), ..Character::default() };
@@ -152,7 +152,7 @@ fn a_rate_that_is_too_high_is_said_so() {
 }
 
 #[test]
-fn nobody_there() {
+fn an_unreachable_server_fails_the_run() {
     let port = TcpListener::bind("127.0.0.1:0").expect("listens").local_addr().expect("known").port();
     let ran = bench(&["get", "--hosts", &format!("127.0.0.1:{port}")]);
     assert_eq!(ran.code, Some(1));
@@ -160,7 +160,7 @@ fn nobody_there() {
 }
 
 #[test]
-fn wrong_words() {
+fn invalid_arguments_are_rejected() {
     for (words, said) in [
         (&["get", "--rate", "0"][..], "requests per second"),
         (&["nonsense"][..], "possible values"),
@@ -235,7 +235,7 @@ const WORKLOADS: [&str; 12] = [
 ];
 
 #[test]
-fn every_workload_runs_well_and_leaves_nothing() {
+fn every_workload_succeeds_and_cleans_up() {
     let folder = tempfile::tempdir().expect("a folder");
     let server = Server::start(folder.path());
     let hosts = format!("127.0.0.1:{}", server.port);
@@ -275,5 +275,5 @@ fn znodes_are_prepared_once_and_used_again() {
     assert_eq!(again.code, Some(0), "{}{}", again.stdout, again.stderr);
     let other = bench(&["get", "--hosts", &hosts, "--root", "/a/b", "--reuse", "--data", "31"]);
     assert!(other.code == Some(1) && other.stderr.contains("holds 30 bytes"), "{}", other.stderr);
-    assert_eq!(server.tells("zk_znode_count"), before + 5002, "what was there stays");
+    assert_eq!(server.tells("zk_znode_count"), before + 5002, "existing znodes are kept");
 }

@@ -78,7 +78,7 @@ impl Running {
             if let Some(status) = self.child.try_wait().expect("waited") {
                 break status;
             }
-            assert!(told.elapsed() < PATIENCE, "it does not end");
+            assert!(told.elapsed() < PATIENCE, "the server does not exit");
             std::thread::yield_now();
         };
         let mut stderr = String::new();
@@ -97,7 +97,7 @@ impl Drop for Running {
 }
 
 #[test]
-fn a_server_serves_and_ends() {
+fn a_server_serves_and_shuts_down() {
     let dir = tempfile::tempdir().expect("a folder");
     let server = Running::start(dir.path(), &["-D", "4lw.commands.whitelist=ruok, conf"]);
     let data = dir.path().join("data/zoo-1");
@@ -136,7 +136,7 @@ fn a_server_serves_and_ends() {
 }
 
 #[test]
-fn apaches_file_and_apaches_arguments() {
+fn apaches_config_file_and_arguments_are_accepted() {
     let dir = tempfile::tempdir().expect("a folder");
     let cfg =
         "tickTime=2000\ninitLimit=10\nsyncLimit=5\ndataDir=data\nclientPort=2181\nleaderServes=yes\nnoSuchKey=1\n";
@@ -159,7 +159,7 @@ fn apaches_file_and_apaches_arguments() {
 }
 
 #[test]
-fn wrong_starts_say_what_where_and_what_to_do() {
+fn startup_errors_report_problem_location_and_remedy() {
     let dir = tempfile::tempdir().expect("a folder");
     fs::write(dir.path().join("bad.cfg"), "dataDir=data\nclientPort=x\n").expect("written");
     let (code, out, err) = run(dir.path(), &["run", "bad.cfg"]);
@@ -179,7 +179,7 @@ fn wrong_starts_say_what_where_and_what_to_do() {
     let (code, _, err) = run(dir.path(), &["run", "0", "apache"]);
     assert_eq!(code, Some(3));
     assert!(err.contains("snapshot.0 is damaged at offset") && err.contains("apache/version-2\n"), "{err}");
-    assert!(!dir.path().join("apache/zoo-1/origin").exists(), "nothing is taken over");
+    assert!(!dir.path().join("apache/zoo-1/origin").exists(), "nothing is imported");
 
     fs::write(dir.path().join("empty.cfg"), "").expect("written");
     let (code, _, err) = run(dir.path(), &["run", "empty.cfg"]);
@@ -213,7 +213,7 @@ fn logs_are_json_when_asked() {
     let port = banner["address"].as_str().and_then(|address| address.rsplit(':').next()?.parse().ok()).expect("a port");
     let (code, err) = Running { child, banner: Vec::new(), port }.terminate();
     assert_eq!(code, Some(0));
-    let lines: Vec<Value> = err.lines().map(|line| serde_json::from_str(line).expect("an object a line")).collect();
+    let lines: Vec<Value> = err.lines().map(|line| serde_json::from_str(line).expect("one object per line")).collect();
     assert!(lines.iter().any(|line| line["message"] == "ignored, unknown key: noSuchKey"), "{err}");
     assert!(lines.iter().any(|line| line["level"] == "INFO"), "{err}");
     let (code, _, err) = run(dir.path(), &["run", "--log-format", "json", "-D", "clientPort=x"]);
@@ -251,7 +251,7 @@ fn damaged_data_is_not_served() {
 }
 
 #[test]
-fn a_disk_that_fails_ends_the_server_and_says_so() {
+fn a_disk_failure_is_reported_and_stops_the_server() {
     let dir = tempfile::tempdir().expect("a folder");
     let output = program(dir.path())
         .args(["run", "-D", "clientPort=0"])
@@ -265,13 +265,13 @@ fn a_disk_that_fails_ends_the_server_and_says_so() {
         .env("ZOO_FAULT", "write:1")
         .output()
         .expect("the program starts");
-    assert_ne!(output.status.code(), Some(0), "it cannot even begin its log");
+    assert_ne!(output.status.code(), Some(0), "the server cannot create its log");
     let err = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(err.contains("zoo-server: "), "{err}");
 }
 
 #[test]
-fn a_log_that_nobody_takes_harms_nobody() {
+fn unwritable_log_output_does_not_affect_the_server() {
     let dir = tempfile::tempdir().expect("a folder");
     let words = ["run", "--log-level", "debug"];
     // The reader of the log output has exited.
@@ -292,7 +292,7 @@ fn a_log_that_nobody_takes_harms_nobody() {
 
 /// If the reader of the log output stalls, the server keeps serving and still shuts down on request.
 #[test]
-fn a_log_that_is_not_read_stops_nobody() {
+fn a_stalled_log_reader_does_not_block_the_server() {
     /// More lines than the pipe and the log queue can hold together.
     const LINES: usize = 4_000;
     let dir = tempfile::tempdir().expect("a folder");
@@ -302,7 +302,7 @@ fn a_log_that_is_not_read_stops_nobody() {
         let mut stream = TcpStream::connect(("127.0.0.1", server.port)).expect("connected");
         stream.set_read_timeout(Some(PATIENCE)).expect("set");
         stream.write_all(&[0, 0, 0, 1, 0]).expect("written");
-        assert!(!matches!(stream.read(&mut [0]), Err(error) if error.kind() == ErrorKind::WouldBlock), "it hangs");
+        assert!(!matches!(stream.read(&mut [0]), Err(error) if error.kind() == ErrorKind::WouldBlock), "timed out");
     }
     assert!(server.ask("srvr").starts_with("Zookeeper version"));
     // Once the log is read again, it reports the dropped lines.
@@ -310,7 +310,7 @@ fn a_log_that_is_not_read_stops_nobody() {
     let mut lines = BufReader::new(stderr).lines().map(|line| line.expect("text"));
     assert!(lines.any(|line| line.contains("log lines were dropped")));
     server.signal("TERM");
-    assert!(lines.last().is_some(), "to the end");
+    assert!(lines.last().is_some(), "the log is read to its end");
     assert_eq!(server.ended().0, Some(0));
 
     let mut server = Running::start(dir.path(), &["--log-level", "debug", "-D", "maxClientCnxns=0"]);
@@ -320,12 +320,12 @@ fn a_log_that_is_not_read_stops_nobody() {
         stream.write_all(&[0, 0, 0, 1, 0]).expect("written");
         let _ = stream.read(&mut [0]);
     }
-    assert_eq!(server.terminate().0, Some(0), "though nobody reads");
+    assert_eq!(server.terminate().0, Some(0), "clean shutdown with a stalled log reader");
     drop(stderr);
 }
 
 #[test]
-fn a_terminal_that_goes_ends_the_server_in_order() {
+fn closing_the_terminal_causes_a_clean_shutdown() {
     let dir = tempfile::tempdir().expect("a folder");
     // The tests may run under nohup, and child processes would inherit the ignored SIGHUP.
     let mut exposed = Command::new("env");
@@ -343,6 +343,6 @@ fn a_terminal_that_goes_ends_the_server_in_order() {
     nohup.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
     let server = Running::spawn(nohup.arg("run"));
     server.signal("HUP");
-    assert!(server.ask("srvr").starts_with("Zookeeper version"), "under nohup it stays");
+    assert!(server.ask("srvr").starts_with("Zookeeper version"), "the server keeps running under nohup");
     assert_eq!(server.terminate().0, Some(0));
 }

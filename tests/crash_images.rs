@@ -222,8 +222,8 @@ fn play(script: &Script, disk: &SimDisk, force_sync: bool) -> (i64, i64, [usize;
 fn check(script: &Script, image: &SimDisk, promised: i64, appended: i64, what: &str) -> i64 {
     let recovered = recover(image).unwrap_or_else(|error| panic!("{what}: {error}"));
     let end = recovered.log.tail.end.zxid.0;
-    assert!(end >= promised, "{what}: {promised} was reported as durable, {end} is there");
-    assert!(end <= appended, "{what}: {end} is there, {appended} was ever appended");
+    assert!(end >= promised, "{what}: {promised} was reported as durable, found {end}");
+    assert!(end <= appended, "{what}: found {end}, but appended only {appended}");
     assert_eq!(recovered.tree.view().zxid(), Zxid(end), "{what}");
     assert_eq!(recovered.tree.view().digest(), script.digests[end as usize], "{what}: the tree at {end}");
     assert_eq!(recovered.digest_mismatches.0, 0, "{what}");
@@ -254,22 +254,22 @@ fn check(script: &Script, image: &SimDisk, promised: i64, appended: i64, what: &
 
 /// Opens an image, continues the run, cuts the power again at once or after some work, and checks again.
 fn go_on(script: &Script, image: &SimDisk, seed: u64, what: &str) {
-    let Some(mut run) = Run::open(script, image, true) else { panic!("{what}: cannot go on") };
+    let Some(mut run) = Run::open(script, image, true) else { panic!("{what}: cannot reopen") };
     let start = run.durable;
     run.append(3);
     run.work((seed % 4) as usize);
     run.append(1);
     run.work((seed % 7) as usize);
     let (durable, appended) = (run.durable, run.appended);
-    assert!(durable >= start && !run.failed, "{what}: it goes on");
+    assert!(durable >= start && !run.failed, "{what}: the log accepts more writes");
     check(script, &image.crash_image(seed), durable, appended, &format!("{what}, gone on from {start}"));
     run.settle();
-    assert_eq!(run.durable, appended, "{what}: all that was appended becomes durable");
+    assert_eq!(run.durable, appended, "{what}: all appended records become durable");
     check(script, &image.crash_image(seed + 1), appended, appended, &format!("{what}, gone on to {appended}"));
 }
 
 #[test]
-fn every_operation_of_a_run_can_be_the_last() {
+fn recovery_succeeds_after_a_power_cut_at_every_operation() {
     let script = Script::new(400);
     let whole = SimDisk::new(11);
     let (promised, appended, [snapshots, purges]) = play(&script, &whole, true);
@@ -298,7 +298,7 @@ fn every_operation_of_a_run_can_be_the_last() {
         }
     }
     println!("{} operations {kinds:?}: {images} images, {torn} with a torn tail, all as promised", history.len());
-    assert!(torn > images / 50, "the images do tear: {torn} of {images}");
+    assert!(torn > images / 50, "too few torn images: {torn} of {images}");
 }
 
 /// With forceSync=no, a power cut may lose acknowledged writes. Recovery must still return a prefix or fail.
@@ -330,7 +330,7 @@ fn without_syncs_a_power_cut_leaves_a_prefix_or_is_noticed() {
 
 /// After a kill, unlike a power cut, all written data survives even without a sync.
 #[test]
-fn a_killed_process_leaves_all_that_was_reported() {
+fn acknowledged_writes_survive_a_killed_process() {
     let script = Script::new(400);
     for force_sync in [true, false] {
         let whole = SimDisk::new(5);

@@ -128,7 +128,7 @@ impl Member {
 
     /// Opens the folder, and checks that it holds the state that this member expects.
     fn open(&mut self) {
-        let recovered = recover(&self.disk).expect("a folder that was left in order");
+        let recovered = recover(&self.disk).expect("a cleanly closed folder");
         assert_eq!((recovered.log.tail.end.zxid, recovered.tree.view().digest()), self.history.end());
         self.tree = recovered.tree;
         match LogCore::open(&mut self.disk, options(), &recovered.log, 0x1111) {
@@ -183,7 +183,7 @@ impl Member {
                         assert_eq!(through, self.promise.histories[1].1);
                         self.promise.histories.remove(0);
                         self.history = self.promise.histories[0].0.clone();
-                        let core = self.core.take().expect("it has just told");
+                        let core = self.core.take().expect("the core has just reported");
                         match recovery::reload(core, &mut self.disk, &how_to_recover(), &mut |_| {}) {
                             Ok((core, recovered)) => {
                                 let found = (recovered.log.tail.end.zxid, recovered.tree.view().digest());
@@ -356,7 +356,7 @@ fn check(image: &SimDisk, promise: &Promise, what: &str) -> History {
     });
     let Some(held) = fits else {
         let ends: Vec<_> = promise.histories.iter().map(|(history, least)| (history.end(), least)).collect();
-        panic!("{what}: {found:?} is there; promised {ends:?}");
+        panic!("{what}: found {found:?}; promised {ends:?}");
     };
     let bytes: Vec<(Zxid, &[u8])> = recovered.history.iter().map(|(zxid, bytes)| (*zxid, &bytes[..])).collect();
     let expected: Vec<(Zxid, &[u8])> = held.records.iter().map(|record| (record.zxid, &record.bytes[..])).collect();
@@ -401,7 +401,7 @@ fn go_on(image: &SimDisk, held: &History, seed: u64, what: &str) {
     }
     member.append(21, 1);
     member.settle();
-    assert!(!member.failed && member.cuts + member.installs == 1, "{what}: it goes on");
+    assert!(!member.failed && member.cuts + member.installs == 1, "{what}: the log accepts more writes");
     check(&member.disk.crash_image(seed + 1), &member.promise, &format!("{what}, gone on and changed"));
     // Opening an image must remove the leftovers of the power cut.
     let left: Vec<String> = member.disk.files().into_keys().filter(|name| is_left_over(name)).collect();
@@ -413,7 +413,7 @@ fn is_left_over(name: &str) -> bool {
 }
 
 #[test]
-fn every_operation_of_a_run_that_cuts_and_replaces_can_be_the_last() {
+fn truncations_and_snapshot_installs_survive_a_power_cut_at_every_operation() {
     let whole = SimDisk::new(17);
     let member = play(&whole);
     assert!(!member.failed && member.promise.histories.len() == 1, "an undisturbed run ends");
@@ -454,7 +454,7 @@ fn every_operation_of_a_run_that_cuts_and_replaces_can_be_the_last() {
 
 /// Any failed write or sync stops the server, and the disk still holds everything that was reported durable.
 #[test]
-fn every_write_and_sync_of_such_a_run_can_fail() {
+fn any_failed_write_or_sync_stops_the_log_and_keeps_durable_data() {
     let whole = SimDisk::new(17);
     play(&whole);
     let (writes, syncs) = whole.counts();

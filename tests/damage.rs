@@ -41,7 +41,7 @@ fn options() -> Options {
     }
 }
 
-/// A folder and what was acknowledged in it.
+/// A data folder and its acknowledged writes.
 struct Folder {
     files: Files,
     end: Zxid,
@@ -92,7 +92,7 @@ impl Writer {
     fn truncate(&mut self, to: Zxid) {
         self.core.handle(Command::Truncate { to });
         self.settle();
-        self.tree = recover(&self.disk).expect("it was just cut").tree;
+        self.tree = recover(&self.disk).expect("the log was just truncated").tree;
         assert_eq!(self.tree.view().zxid(), to);
         self.durable = to;
     }
@@ -181,7 +181,7 @@ fn folder(log_id: u64, end: End) -> Folder {
 
 const EPOCHS: Epochs = Epochs { accepted: Epoch(14), current: Epoch(13), in_doubt: false, history: HistoryId::UNKNOWN };
 
-/// How the writing of a folder ended.
+/// How the server that wrote the folder stopped.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum End {
     Closed,
@@ -267,14 +267,14 @@ fn places(name: &str, bytes: &[u8]) -> Places {
                 places.boundaries.push(offset as usize);
                 places.fields.extend([offset as usize, bytes.len() - 1]);
             }
-            LogItem::Torn { .. } | LogItem::Damaged { .. } => panic!("{name} is sound: {item:?}"),
+            LogItem::Torn { .. } | LogItem::Damaged { .. } => panic!("{name} should be intact: {item:?}"),
         });
     } else if let Some(zxid) = snapshot_zxid(name) {
         let mut disk = SimDisk::with_files([(name.to_owned(), bytes.to_vec())]);
         let mut frames = vec![0];
         dump::snapshot(&mut disk, zxid, &mut |item| match item {
             SnapshotItem::Frame { offset, .. } => frames.push(offset as usize),
-            SnapshotItem::Damaged { .. } => panic!("{name} is sound: {item:?}"),
+            SnapshotItem::Damaged { .. } => panic!("{name} should be intact: {item:?}"),
             _ => {}
         })
         .expect("no fault");
@@ -364,7 +364,7 @@ fn kind_of_file(name: &str, tail: &LogTail) -> String {
 }
 
 #[test]
-fn no_damage_loses_anything_silently() {
+fn damage_never_causes_silent_data_loss() {
     let mut silent = Vec::new();
     let mut total = [0_usize; 2];
     let ends = [
@@ -375,7 +375,7 @@ fn no_damage_loses_anything_silently() {
     for (what, end) in ends {
         let folder = folder(0x1111_2222_3333_4444, end);
         let other_log = self::folder(0x5555_6666_7777_8888, end).files;
-        let whole = recover(&SimDisk::with_files(folder.files.clone())).expect("a sound folder");
+        let whole = recover(&SimDisk::with_files(folder.files.clone())).expect("an intact folder");
         assert_eq!(whole.log.tail.end.zxid, folder.end);
         assert_eq!(whole.log.repairs.torn, None);
         let mut table: BTreeMap<(String, &str), [usize; 2]> = BTreeMap::new();
@@ -432,7 +432,7 @@ fn go_on(disk: &SimDisk, recovered: &Recovered, what: &str) {
     let mut writer = Writer { disk: disk.clone(), core, tree, durable: log.tail.end.zxid };
     writer.create(3, 50);
     let end = writer.tree.view().zxid();
-    let again = recover(&disk.crash_image(1)).unwrap_or_else(|error| panic!("{what}: went on, then {error}"));
-    assert_eq!(again.log.tail.end.zxid, end, "{what}: went on");
+    let again = recover(&disk.crash_image(1)).unwrap_or_else(|error| panic!("{what}: appended, then {error}"));
+    assert_eq!(again.log.tail.end.zxid, end, "{what}: after appending");
     assert_eq!(tree::Options::default(), *again.tree.options());
 }

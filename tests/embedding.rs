@@ -242,7 +242,7 @@ fn waiting_for_a_leader_has_a_time_limit() -> TestResult {
 }
 
 #[test]
-fn a_leader_without_a_quorum_is_no_leader() -> TestResult {
+fn a_leader_without_a_quorum_is_not_reported_as_leader() -> TestResult {
     let ensemble = Ensemble::builder(3).temporary().start()?;
     let leader = ensemble.leader(PATIENCE)?;
     (0..3).filter(|index| *index != leader).for_each(|index| ensemble.member(index).crash());

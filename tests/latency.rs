@@ -42,13 +42,13 @@ fn once(server: &ZookeeperServer, what: &str, is_there: impl Fn(&Told) -> bool) 
         if !told.is_empty() && is_there(&told) {
             return told;
         }
-        assert!(Instant::now() < deadline, "not so for long: {what}\n{told:#?}");
+        assert!(Instant::now() < deadline, "timed out waiting until: {what}\n{told:#?}");
         std::thread::sleep(Duration::from_millis(10));
     }
 }
 
 #[test]
-fn one_server_syncs_once_for_each_write_of_a_client_that_waits() {
+fn a_standalone_server_syncs_once_per_write_of_a_synchronous_client() {
     const SETS: u64 = 7;
     let server = ZookeeperServer::builder().temporary().start().expect("starts");
     server.create("/a", b"", 0).expect("made");
@@ -60,7 +60,7 @@ fn one_server_syncs_once_for_each_write_of_a_client_that_waits() {
     // The session, the create, the sets, and the rejected write, which is also a transaction.
     let writes = 1 + 1 + SETS + 1;
     let told = server.monitor().expect("it runs");
-    assert_eq!(number(&told, "zk_stage_sync_cnt"), writes, "each waited for the one before");
+    assert_eq!(number(&told, "zk_stage_sync_cnt"), writes, "one sync per sequential write");
     assert_eq!(number(&told, "zk_cnt_fsynctime"), writes);
     assert_eq!(number(&told, "zk_stage_queue_cnt"), writes);
     assert_eq!(number(&told, "zk_stage_publish_cnt"), writes);
@@ -134,10 +134,10 @@ fn namespace_keys_are_bounded_and_parseable() {
 }
 
 #[test]
-fn three_servers_count_what_each_did_for_the_others() {
+fn leader_and_follower_metrics_count_replicated_writes() {
     const SETS: u64 = 5;
     let ensemble = Ensemble::builder(3).temporary().start().expect("starts");
-    let leader = ensemble.leader(PATIENCE).expect("one leads");
+    let leader = ensemble.leader(PATIENCE).expect("a leader is elected");
     let follower = (leader + 1) % 3;
     // Wait for both followers first: a late one would get earlier writes by catch-up, which no metric counts.
     once(ensemble.member(leader), "both follow", |told| number(told, "zk_synced_followers") == 2);
@@ -173,8 +173,8 @@ fn three_servers_count_what_each_did_for_the_others() {
     assert_eq!(since(&of_leader, &leader_before, "zk_cnt_quorum_ack_latency"), all);
     assert_eq!(since(&of_leader, &leader_before, "zk_cnt_proposal_ack_creation_latency"), all);
     assert_eq!(since(&of_leader, &leader_before, "zk_cnt_propagation_latency"), all);
-    assert_eq!(since(&of_leader, &leader_before, "zk_cnt_proposal_latency"), 0, "nobody proposes to a leader");
-    assert_eq!(since(&of_leader, &leader_before, "zk_stage_queue_cnt"), own, "of its own clients");
+    assert_eq!(since(&of_leader, &leader_before, "zk_cnt_proposal_latency"), 0, "a leader gets no proposals");
+    assert_eq!(since(&of_leader, &leader_before, "zk_stage_queue_cnt"), own, "only local clients count");
     assert_eq!(since(&of_leader, &leader_before, "zk_op_setData_latency_cnt"), SETS);
 
     let of_follower = once(ensemble.member(follower), "all is applied", |told| {
@@ -182,7 +182,7 @@ fn three_servers_count_what_each_did_for_the_others() {
     });
     assert_eq!(since(&of_follower, &follower_before, "zk_cnt_proposal_latency"), all);
     assert_eq!(since(&of_follower, &follower_before, "zk_cnt_commit_propagation_latency"), all);
-    assert_eq!(since(&of_follower, &follower_before, "zk_stage_quorum_cnt"), own, "what its own clients wait for");
+    assert_eq!(since(&of_follower, &follower_before, "zk_stage_quorum_cnt"), own, "only local clients count");
     assert_eq!(since(&of_follower, &follower_before, "zk_stage_queue_cnt"), own);
     assert_eq!(since(&of_follower, &follower_before, "zk_stage_publish_cnt"), own);
     assert_eq!(since(&of_follower, &follower_before, "zk_op_setData_latency_cnt"), SETS);

@@ -88,12 +88,12 @@ fn edit_with_versions_alive(pins_go_first: bool) {
         assert_eq!(heap.stats().bytes, 0);
     } else {
         drop(heap);
-        thread::spawn(move || drop(pins)).join().expect("the last reader ends well");
+        thread::spawn(move || drop(pins)).join().expect("the last reader does not panic");
     }
 }
 
 #[test]
-fn all_memory_is_given_back() {
+fn all_memory_is_freed() {
     // Warm up, so that the permanent allocations of the test harness and the threads are not counted.
     edit_with_versions_alive(false);
     for pins_go_first in [true, false] {

@@ -37,7 +37,7 @@ fn settle(core: &mut LogCore, disk: &mut SimDisk) {
 fn recover(disk: &SimDisk, threads: usize, what: &str) -> Recovered {
     let options = recovery::Options { threads, ..recovery::Options::default() };
     let start = Instant::now();
-    let recovered = recovery::recover(&mut disk.clone(), &options, &mut |_| {}).expect("a sound folder");
+    let recovered = recovery::recover(&mut disk.clone(), &options, &mut |_| {}).expect("an intact folder");
     println!("{what}, {threads} threads beside: {:?}", start.elapsed());
     assert_eq!(recovered.tree.view().zxid(), Zxid(ZNODES));
     recovered
@@ -72,7 +72,7 @@ fn append(core: &mut LogCore, disk: &mut SimDisk, tree: &mut Tree) {
 
 #[test]
 #[ignore = "a measurement"]
-fn a_million_znodes_come_back() {
+fn a_million_znodes_are_recovered() {
     let mut disk = SimDisk::new(1);
     let recovered = recovery::recover(&mut disk.clone(), &recovery::Options::default(), &mut |_| {});
     let Recovered { mut tree, log, .. } = recovered.expect("an empty folder");

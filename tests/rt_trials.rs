@@ -85,7 +85,7 @@ impl Drop for Load {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
         for thread in self.1.drain(..) {
-            thread.join().expect("load ends well");
+            thread.join().expect("no load thread panics");
         }
     }
 }
@@ -130,7 +130,7 @@ fn watch_progress(stages: &[(&str, Arc<Progress>)], length: Duration) {
             if now != *messages {
                 (*messages, *since) = (now, Instant::now());
             }
-            assert!(since.elapsed() < STANDSTILL, "{name} stands still after {now} messages: a wake-up was lost");
+            assert!(since.elapsed() < STANDSTILL, "{name} stalled after {now} messages: a wake-up was lost");
         }
     }
 }
@@ -217,11 +217,11 @@ fn lost_wake_up(title: &str, with_load: bool, with_sockets: bool, length: Durati
             // Mostly small bursts, some that fill every inbox on the way.
             let burst = if random.below(20) == 0 { 1 + random.below(3000) } else { 1 + random.below(8) };
             for _ in 0..burst {
-                to_a.send_blocking(sent).expect("A lives");
+                to_a.send_blocking(sent).expect("A is alive");
                 sent += 1;
             }
             while received < sent {
-                let count = from_b.recv_many_blocking(&mut batch, 4096, None).expect("B lives");
+                let count = from_b.recv_many_blocking(&mut batch, 4096, None).expect("B is alive");
                 for message in batch.drain(..) {
                     assert_eq!(message, received, "messages arrive once and in order");
                     received += 1;
@@ -256,12 +256,12 @@ fn lost_wake_up(title: &str, with_load: bool, with_sockets: bool, length: Durati
     watch_progress(&stages, length);
     stop.store(true, Ordering::Relaxed);
     // The shutdown cascades: the thread drops its sender, which ends executor A, which ends executor B.
-    thread.join().expect("ends well");
+    thread.join().expect("no panic");
     for client in clients {
-        client.join().expect("ends well");
+        client.join().expect("no panic");
     }
-    a.join().expect("ends well");
-    b.join().expect("ends well");
+    a.join().expect("no panic");
+    b.join().expect("no panic");
     drop(load);
     println!("lost wake-up, {title}:");
     print_progress(&stages, length);
@@ -296,7 +296,7 @@ async fn echo(stream: Stream) {
 
 async fn serve(listener: Listener) {
     loop {
-        let accepted = listener.accept().await.expect("descriptors are there");
+        let accepted = listener.accept().await.expect("descriptors are available");
         executor::spawn_local(echo(Stream::adopt(accepted)));
     }
 }
@@ -322,7 +322,7 @@ fn start_shards(listener: Listener, options: &Options) -> (Sender<()>, Vec<JoinH
     shards.push(start("acceptor", options.clone(), move || async move {
         executor::spawn_local(async move {
             for number in 0_usize.. {
-                let accepted = listener.accept().await.expect("descriptors are there");
+                let accepted = listener.accept().await.expect("descriptors are available");
                 let shard = usize::from(number % 8 == 7);
                 if senders[shard].send(accepted).await.is_err() {
                     return;
@@ -338,7 +338,7 @@ fn start_shards(listener: Listener, options: &Options) -> (Sender<()>, Vec<JoinH
 fn join(stop: Sender<()>, executors: Vec<JoinHandle>) {
     drop(stop);
     for executor in executors {
-        executor.join().expect("ends well");
+        executor.join().expect("no panic");
     }
 }
 
@@ -509,7 +509,7 @@ fn shutdown_under_load_closes_everything() {
         join(stop, executors);
         let ended = asked.elapsed();
         for client in clients {
-            client.join().expect("ends well");
+            client.join().expect("no panic");
         }
         println!(
             "shutdown {round} under load: {} answers, executors ended {ended:.1?} later",
@@ -549,8 +549,8 @@ fn a_panic_in_a_task_is_reported_and_with_the_binarys_hook_aborts() {
     });
     let error = start("panics", bare(), panics).join().expect_err("reported");
     assert_eq!(error.name, "panics");
-    sender.send_blocking(1).expect("the other lives");
-    other.join().expect("ends well");
+    sender.send_blocking(1).expect("the other executor is alive");
+    other.join().expect("no panic");
 
     let child = Command::new(std::env::current_exe().expect("known"))
         .args(["--exact", "a_panic_in_a_task_is_reported_and_with_the_binarys_hook_aborts", "--nocapture"])
@@ -658,7 +658,7 @@ fn a_full_disk_is_told_and_room_is_found_again() {
     }
 
     let mut disk = Ring::open(folder.as_ref(), &ring::Options::default()).expect("opens");
-    let spare = disk.create("spare", 1 << 20).expect("room for a spare");
+    let spare = disk.create("spare", 1 << 20).expect("space for a spare file");
     disk.close(spare);
     let file = disk.create("log", 0).expect("created");
     let mut written = 0;
@@ -667,14 +667,14 @@ fn a_full_disk_is_told_and_room_is_found_again() {
             Ok(()) => written += PIECE as u64,
             Err(error) => break error,
         }
-        assert!(written < 64 << 20, "more was written than there is room for");
+        assert!(written < 64 << 20, "more was written than the disk holds");
     };
     assert_eq!(error, DiskError::Full { file: "log".to_owned() });
     assert_eq!(disk.create("more", 1 << 20), Err(DiskError::Full { file: "more".to_owned() }));
     let mut back = vec![1; written as usize];
-    assert_eq!(disk.read(file, 0, &mut back).expect("reads go on"), back.len());
+    assert_eq!(disk.read(file, 0, &mut back).expect("reads still work"), back.len());
     disk.remove("spare").expect("removed");
-    write(&mut disk, file, written).expect("room again");
+    write(&mut disk, file, written).expect("space is available again");
     println!("full after {written} bytes, direct: {}", disk.is_direct());
 }
 
@@ -732,7 +732,7 @@ fn a_lone_durable_write_is_measured() {
             disk.wait(true, &mut done).expect("waits");
             for completion in done.drain(..) {
                 completion.result.expect("written");
-                to_executor.send_blocking(completion.token as usize).expect("the executor lives");
+                to_executor.send_blocking(completion.token as usize).expect("the executor is alive");
             }
         }
     })
@@ -742,8 +742,8 @@ fn a_lone_durable_write_is_measured() {
         let (mut times, mut batch) = (Vec::new(), Vec::new());
         for round in 0..ROUNDS {
             let started = Instant::now();
-            to_log.send(round).await.expect("the log lives");
-            answers.recv_many(&mut batch, 16).await.expect("the log lives");
+            to_log.send(round).await.expect("the log thread is alive");
+            answers.recv_many(&mut batch, 16).await.expect("the log thread is alive");
             times.push(started.elapsed());
             assert_eq!(std::mem::take(&mut batch), [round]);
         }
@@ -754,8 +754,8 @@ fn a_lone_durable_write_is_measured() {
         );
     })
     .join()
-    .expect("ends well");
-    log.join().expect("ends well");
+    .expect("no panic");
+    log.join().expect("no panic");
 }
 
 #[test]
@@ -781,12 +781,12 @@ fn a_wake_up_between_executors_is_measured() {
         let rounds = Rc::new(Cell::new(0));
         let mut batch = Vec::new();
         while rounds.get() < ROUNDS {
-            ping.send(Instant::now()).await.expect("B lives");
+            ping.send(Instant::now()).await.expect("B is alive");
             assert_eq!(ponged.recv_many(&mut batch, 4).await, Ok(1));
             batch.clear();
             rounds.set(rounds.get() + 1);
         }
     });
-    a.join().expect("ends well");
-    b.join().expect("ends well");
+    a.join().expect("no panic");
+    b.join().expect("no panic");
 }

@@ -152,7 +152,7 @@ fn mutant(seed: u64, seeds: &[Vec<u8>]) -> Vec<u8> {
 }
 
 #[test]
-fn no_bytes_make_a_reader_panic() {
+fn arbitrary_bytes_never_make_a_reader_panic() {
     let seeds = seeds();
     let range = match std::env::var("STORAGE_FUZZ_SEED") {
         Ok(seed) => {
@@ -172,7 +172,7 @@ fn no_bytes_make_a_reader_panic() {
         answers.insert(answer.unwrap_or_else(|_| panic!("STORAGE_FUZZ_SEED={seed} makes a reader panic")));
     }
     println!("{count} mutants, {} different answers", answers.len());
-    assert!(count < 1000 || answers.len() > 100, "mutants reach many places: {}", answers.len());
+    assert!(count < 1000 || answers.len() > 100, "mutants cover too few cases: {}", answers.len());
 }
 
 /// The test suite does not run the coverage-guided fuzzer (`tests/fuzz/run`). This test runs the fuzz targets on their
@@ -186,7 +186,7 @@ fn the_targets_of_guided_fuzzing_run() {
     for (target, seeds) in all {
         for (name, mut seed) in seeds {
             let seen = target(&seed);
-            assert!(seen > 1 || !name.starts_with("folder"), "{name}: something is found in a whole folder");
+            assert!(seen > 1 || !name.starts_with("folder"), "{name}: an intact folder yields data");
             let mut random = Random(0x5eed);
             for _ in 0..20 {
                 let at = random.draw(seed.len());

@@ -90,6 +90,6 @@ fn a_znode_takes_at_most_300_bytes_beside_path_and_data() {
     for siblings in [ZNODES, 100, 1] {
         let bytes = bytes_a_znode(siblings);
         println!("{siblings} children a parent: {bytes} bytes a znode");
-        assert!(bytes <= BYTES_MAX, "{siblings} children a parent: {bytes} bytes a znode");
+        assert!(bytes <= BYTES_MAX, "{siblings} children per parent: {bytes} bytes per znode");
     }
 }

@@ -100,7 +100,7 @@ fn mutant(seed: u64, seeds: &[(String, Vec<u8>)]) -> Vec<u8> {
 }
 
 #[test]
-fn no_client_makes_the_server_panic_or_tell_two_stories() {
+fn client_input_never_causes_a_panic_or_a_diverging_replay() {
     let seeds = requests::seeds();
     let range = match std::env::var("WIRE_FUZZ_SEED") {
         Ok(seed) => {
@@ -125,14 +125,14 @@ fn no_client_makes_the_server_panic_or_tell_two_stories() {
     }
     println!("{count} mutants: {sum:?}");
     let enough = [sum.done, sum.refused, sum.logged, sum.events].iter().all(|&seen| seen > count / 2);
-    assert!(count < 1000 || enough, "mutants reach all sides: {sum:?}");
+    assert!(count < 1000 || enough, "mutants must reach every outcome: {sum:?}");
 }
 
 #[test]
-fn the_seeds_do_what_they_are_for() {
+fn seed_scripts_log_transactions_and_run_deterministically() {
     for (name, script) in requests::seeds() {
         let tally = run(&script);
         assert!(tally.logged > 2 && (tally.done > 0 || name == "odd"), "{name}: {tally:?}");
-        assert_eq!(tally, run(&script), "{name} depends on its bytes alone");
+        assert_eq!(tally, run(&script), "{name} must be deterministic");
     }
 }

@@ -145,7 +145,7 @@ fn proposals(batch: usize) -> Box<dyn FnMut()> {
 }
 
 fn work(name: &str) -> &'static Work {
-    WORKS.iter().find(|work| work.name == name).unwrap_or_else(|| panic!("no work {name}: see `list`"))
+    WORKS.iter().find(|work| work.name == name).unwrap_or_else(|| panic!("unknown workload {name}: see `list`"))
 }
 
 /// The function that callgrind measures.

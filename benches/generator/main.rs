@@ -4,9 +4,9 @@
 //! ```sh
 //! cargo bench --bench generator
 //! cargo bench --bench generator -- --rounds 5 --seconds 5
-//! cargo bench --bench generator -- --serve        # only the responder, until its input ends: what latency costs without a server
-//! cargo bench --bench generator -- --serve --log /some/file  # the same, but what it answers to a write is durable
-//! cargo bench --bench generator -- --serve --log /some/file --apart  # by a thread of its own
+//! cargo bench --bench generator -- --serve        # only the responder, until stdin closes: baseline latency
+//! cargo bench --bench generator -- --serve --log /some/file  # the same, but syncs each write before responding
+//! cargo bench --bench generator -- --serve --log /some/file --apart  # the same, but syncs on a dedicated thread
 //! ```
 //!
 //! Prints two rates: requests per second of elapsed time, and requests per second of the generator's CPU time. Other
@@ -57,8 +57,8 @@ fn main() -> ExitCode {
     if args.serve {
         return serve(args.log.as_deref(), args.apart);
     }
-    let cores = cores().expect("this process runs somewhere");
-    let (ours, theirs) = (cores[0], *cores.last().expect("there is one"));
+    let cores = cores().expect("the CPU affinity is readable");
+    let (ours, theirs) = (cores[0], *cores.last().expect("at least one core"));
     if ours == theirs {
         println!("only one core: generator and responder share it, so the figures include both");
     }

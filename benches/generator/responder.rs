@@ -83,7 +83,7 @@ impl Responder {
         let serve = move || {
             Serving::new(listener, character, before_answers)
                 .and_then(|mut serving| serving.run(&asked))
-                .expect("it serves")
+                .expect("the responder runs")
         };
         Ok(Self { address, stop, thread: Some(spawn_thread("responder", core, serve)?) })
     }
@@ -98,7 +98,7 @@ impl Drop for Responder {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         let ended = self.thread.take().expect("joined once").join();
-        assert!(ended.is_ok() || thread::panicking(), "the responder ended badly");
+        assert!(ended.is_ok() || thread::panicking(), "the responder panicked");
     }
 }
 
@@ -193,7 +193,7 @@ impl Serving {
         }
         let has_written = std::mem::take(&mut self.replies.has_written);
         if let Some(before_answers) = self.before_answers.as_mut().filter(|_| has_written) {
-            before_answers().expect("what comes before the answers succeeds");
+            before_answers().expect("the before_answers hook succeeds");
         }
         while line.written < line.output.len() {
             match line.stream.write(&line.output[line.written..]) {

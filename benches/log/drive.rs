@@ -48,9 +48,9 @@ impl Log {
         let mut disk = Ring::open(folder, &how).expect("the bench's folder can be written to");
         assert!(disk.is_direct(), "{} refuses O_DIRECT: choose a folder on a real file system", folder.display());
         let recovered =
-            recovery::recover(&mut disk, &recovery::Options::default(), &mut |_| {}).expect("a sound folder");
+            recovery::recover(&mut disk, &recovery::Options::default(), &mut |_| {}).expect("an intact folder");
         let zxid = recovered.log.tail.end.zxid;
-        let core = LogCore::open(&mut disk, options, &recovered.log, LOG_ID).expect("the log can begin");
+        let core = LogCore::open(&mut disk, options, &recovered.log, LOG_ID).expect("the log starts");
         Self {
             disk,
             core,

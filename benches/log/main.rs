@@ -90,7 +90,7 @@ fn main() {
     // Like the server's log thread, run on the core that handles the disk's interrupts, if only one does. Otherwise
     // each completion must wake another core, and the kernel does not migrate a real-time thread.
     let core = core_of_disk(folder);
-    spawn_thread("zoo-log", core, move || run(work)).expect("a thread can begin").join().expect("it ends");
+    spawn_thread("zoo-log", core, move || run(work)).expect("the thread starts").join().expect("no panic");
 }
 
 fn run(work: Work) {

@@ -137,7 +137,7 @@ impl Watches {
     /// Behaves like a real client: fires the event, and sets the watch again if it was one-shot.
     pub fn fire_and_renew(&mut self) {
         let at = self.next();
-        assert_eq!(self.fire(at), self.watchers, "someone did not hear");
+        assert_eq!(self.fire(at), self.watchers, "a watcher was not notified");
         if matches!(self.kind, WatchKind::Data | WatchKind::Child) {
             self.add_at(at);
         }

@@ -51,7 +51,7 @@ impl Writes {
         };
         let mut disk = Discard::default();
         let mut recovered =
-            recovery::recover(&mut disk, &recovery::Options::default(), &mut |_| {}).expect("an empty folder is sound");
+            recovery::recover(&mut disk, &recovery::Options::default(), &mut |_| {}).expect("an empty folder is valid");
         recovered.log.tail.end.zxid = zxid;
         let core = LogCore::open(&mut disk, core::Options::default(), &recovered.log, 7).expect("nothing fails here");
         let mut writes = Self {
@@ -130,7 +130,7 @@ impl Writes {
                 match action {
                     Action::Log(command) => self.core.handle(command),
                     Action::ToShard(_, message) => self.published(message),
-                    _ => panic!("a server that stands alone asked for something else"),
+                    _ => panic!("unexpected action from a standalone server"),
                 }
             }
             while self.core.step(&mut self.disk) {}

@@ -104,7 +104,7 @@ impl Ensemble {
             record: record(),
         };
         ensemble.settle();
-        assert_eq!(ensemble.leader.phase(), LeaderPhase::Established, "nobody leads");
+        assert_eq!(ensemble.leader.phase(), LeaderPhase::Established, "no leader was elected");
         ensemble.traffic = Traffic::default();
         ensemble
     }
@@ -158,7 +158,7 @@ impl Ensemble {
         let mut busy = false;
         let Self { followers, leader, history, .. } = self;
         for own in followers {
-            while let Some(packet) = own.from_follower.next_packet().expect("sound packets") {
+            while let Some(packet) = own.from_follower.next_packet().expect("valid packets") {
                 busy = true;
                 leader.packet(NOW, own.link, packet, history);
             }
@@ -197,7 +197,7 @@ impl Ensemble {
         let Self { followers, buffer, traffic, .. } = self;
         let own = &mut followers[at];
         let mut busy = false;
-        while let Some(packet) = own.from_leader.next_packet().expect("sound packets") {
+        while let Some(packet) = own.from_leader.next_packet().expect("valid packets") {
             busy = true;
             own.machine.packet(NOW, packet);
         }

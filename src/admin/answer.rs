@@ -132,7 +132,7 @@ pub fn answer(word: Word, status: &Status) -> String {
 
 /// Appends formatted text. Writing to a `String` cannot fail.
 fn put(out: &mut String, text: std::fmt::Arguments<'_>) {
-    out.write_fmt(text).expect("a String takes everything");
+    out.write_fmt(text).expect("writing to a String cannot fail");
 }
 
 fn line(out: &mut String, name: &str, value: impl Display) {

@@ -342,7 +342,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn threads_figures_merge() {
+    fn per_thread_metrics_merge() {
         let (mut one, mut other) = (Figures::default(), Figures::default());
         one.add(Counter::WatchBytes, 2);
         other.add(Counter::WatchBytes, 3);
@@ -360,13 +360,13 @@ mod tests {
         let p95 = one.latency(Latency::Read).map(|reads| reads.quantile(0.95));
         assert!(p95.is_some_and(|p95| (94_000..=97_000).contains(&p95)), "{p95:?}");
         one.reset();
-        assert_eq!(one.counter(Counter::WatchBytes), Some(0), "it is still counted");
+        assert_eq!(one.counter(Counter::WatchBytes), Some(0), "the counter stays registered after a reset");
         assert_eq!(one.measure(Measure::SyncTime), Some(&Tally::default()));
         assert_eq!(one.latency(Latency::Read).map(|reads| reads.quantile(0.99)), Some(0));
     }
 
     #[test]
-    fn what_nobody_takes_is_not_there() {
+    fn unregistered_metrics_are_absent() {
         let mut figures = Figures::of(&[Counter::WatchBytes], &[Measure::SyncTime], &[Latency::Read]);
         figures.merge(&Figures::default());
         assert_eq!((figures.counter(Counter::WatchBytes), figures.counter(Counter::ResponseBytes)), (Some(0), None));

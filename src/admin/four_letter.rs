@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_are_known_by_their_bytes() {
+    fn four_letter_commands_are_parsed_from_their_bytes() {
         assert_eq!(Word::parse(*b"ruok"), Some(Word::Ruok));
         assert_eq!(Word::parse([0xff, 0xf4, 0xff, 0xfd]), Some(Word::TelnetClose));
         assert_eq!(Word::parse(*b"RUOK"), None);

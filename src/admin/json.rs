@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_layout_is_jacksons() {
+    fn layout_matches_jackson() {
         let objects = Json::array([fields!["a" => 1], fields!["b" => Json::array([true, false])]]);
         let value = Json::from(fields![
             "/é \"q\" \\b\n" => Json::Null,

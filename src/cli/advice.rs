@@ -103,7 +103,7 @@ mod tests {
     use crate::config::{Machine, Source, load};
 
     #[test]
-    fn what_to_do_depends_on_what_is_there() {
+    fn advice_depends_on_the_storage_error_and_the_configuration() {
         let config = |more: &[(&str, &str)]| {
             let settings = [("dataDir", "/d")];
             let settings = settings.iter().chain(more);

@@ -357,29 +357,29 @@ mod tests {
 
     fn run_args(line: &str) -> RunArgs {
         let words = ["zoo-server"].into_iter().chain(line.split_whitespace());
-        match Cli::try_parse_from(words).expect("a good line").command {
+        match Cli::try_parse_from(words).expect("valid command line").command {
             Some(Command::Run(args)) => args,
             other => panic!("{other:?}"),
         }
     }
 
     #[test]
-    fn the_definition_holds() {
+    fn clap_definition_is_valid() {
         Cli::command().debug_assert();
     }
 
     #[test]
-    fn nothing_said_is_run() {
-        let cli = Cli::try_parse_from(["zoo-server"]).expect("a good line");
+    fn no_arguments_default_to_the_run_command() {
+        let cli = Cli::try_parse_from(["zoo-server"]).expect("valid command line");
         assert!(cli.command.is_none());
         assert_eq!((cli.log.log_level.as_str(), cli.log.log_format), (LOG_LEVEL_DEFAULT, LogFormat::Text));
         assert_eq!(RunArgs::default().source(), Ok(Source::Default));
     }
 
     #[test]
-    fn a_load_may_have_tls() {
+    fn bench_workload_accepts_tls_options() {
         let line = "zoo-server bench mix --cacert ca.pem --connections 1";
-        match Cli::try_parse_from(line.split(' ')).expect("a good line").command {
+        match Cli::try_parse_from(line.split(' ')).expect("valid command line").command {
             Some(Command::Bench(args)) => assert!(args.has_load()),
             other => panic!("{other:?}"),
         }
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_as_java_and_as_we_write_them() {
+    fn settings_are_accepted_with_dash_d_and_with_set() {
         let args = run_args("run -Dzookeeper.snapCount=5 --set a=b=c -D x= zoo.cfg --log-level debug");
         let own = |key: &str, value: &str| (key.to_owned(), value.to_owned());
         assert_eq!(args.settings, [own("zookeeper.snapCount", "5"), own("a", "b=c"), own("x", "")]);

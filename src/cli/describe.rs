@@ -37,7 +37,7 @@ pub(super) fn record_text(record: &TxnRecord<'_>, data: Data) -> String {
 }
 
 fn put(text: &mut String, words: std::fmt::Arguments<'_>) {
-    text.write_fmt(words).expect("a String takes everything");
+    text.write_fmt(words).expect("writing to a String cannot fail");
 }
 
 fn txn_text(text: &mut String, txn: &Txn<'_>, data: Data) {

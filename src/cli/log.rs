@@ -397,7 +397,7 @@ mod tests {
         let words = ["zoo-server"].into_iter().chain(line.split_whitespace()).map(str::to_owned);
         let words = words.chain([path.display().to_string()]);
         let mut out = Vec::new();
-        let result = match Cli::try_parse_from(words).expect("a good line").command {
+        let result = match Cli::try_parse_from(words).expect("valid command line").command {
             Some(Command::Log(LogCommand::Dump(args))) => dump(&args, &mut out),
             Some(Command::Log(LogCommand::Verify(args))) => verify(&args, &mut out),
             Some(Command::Snapshot(SnapshotCommand::Dump(args))) => snapshot::dump(&args, &mut out),
@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_is_shown() {
+    fn log_dump_prints_the_records() {
         let dir = folder();
         let (sound, text) = said("log dump", dir.path());
         assert!(sound, "{text}");
@@ -434,7 +434,7 @@ mod tests {
 
         let (_, text) = said("log dump --json --data --frames", dir.path());
         let items: Vec<Value> =
-            text.lines().map(|line| serde_json::from_str(line).expect("an object a line")).collect();
+            text.lines().map(|line| serde_json::from_str(line).expect("one JSON object per line")).collect();
         let records: Vec<_> = items.iter().filter(|item| item["item"] == "record").collect();
         assert_eq!(records.len(), 5);
         assert_eq!(records[0]["txn"]["data"], "ZGF0YSBvZiBpdA==");
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sound_log_is_found_sound_and_a_damaged_one_not() {
+    fn log_verify_accepts_a_valid_log_and_rejects_a_corrupted_one() {
         let dir = folder();
         let (sound, text) = said("log verify", dir.path());
         assert!(
@@ -461,18 +461,18 @@ mod tests {
         assert!(!sound);
         assert!(text.contains("DAMAGED at ") && text.contains("the log is CORRUPTED: log.0000000000000001"), "{text}");
         let (sound, text) = said("log dump", dir.path());
-        assert!(!sound && text.contains("\"/d\""), "what lies behind the damage is shown: {text}");
+        assert!(!sound && text.contains("\"/d\""), "records after the corruption are shown: {text}");
         let (sound, text) = said("log verify --json", dir.path());
         let last: Value = serde_json::from_str(text.lines().last().expect("a line")).expect("JSON");
         assert!(!sound && last["sound"] == false && last["problem"].is_string(), "{text}");
 
         fs::remove_file(&segment).expect("removed");
         let (sound, text) = said("log verify", dir.path());
-        assert!(!sound, "a missing file is no sound log: {text}");
+        assert!(!sound, "a log with a missing file is invalid: {text}");
     }
 
     #[test]
-    fn a_log_that_is_whole_and_makes_another_tree_is_not_sound() {
+    fn log_verify_rejects_an_intact_log_with_a_digest_mismatch() {
         let mut disk = SimDisk::new(1);
         let empty = recovery::recover(&mut disk, &recovery::Options::default(), &mut |_| {}).expect("an empty folder");
         let mut options = DurableTreeOptions::new(0x5eed);
@@ -513,13 +513,13 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_is_shown_and_judged() {
+    fn snapshot_is_dumped_and_verified() {
         let dir = folder();
         let (sound, text) = said("snapshot dump --data", dir.path());
         assert!(sound && text.contains("znode \"/a\" 10 bytes \"data of it\" list "), "{text}");
         let (_, text) = said("snapshot dump --json", dir.path());
         let items: Vec<Value> =
-            text.lines().map(|line| serde_json::from_str(line).expect("an object a line")).collect();
+            text.lines().map(|line| serde_json::from_str(line).expect("one JSON object per line")).collect();
         assert_eq!(items.first().expect("a header")["item"], "snapshot");
         assert_eq!(items.last().expect("an end")["item"], "whole");
         let snapshot = file(dir.path(), "snapshot.");
@@ -536,11 +536,11 @@ mod tests {
         let value: Value = serde_json::from_str(text.trim()).expect("JSON");
         assert!(!sound && value["whole"] == false && value["damaged"]["offset"].is_u64(), "{text}");
         fs::write(&snapshot, &bytes[..bytes.len() - 4096]).expect("written");
-        assert!(!said("snapshot verify", dir.path()).0, "a cut snapshot is not whole");
+        assert!(!said("snapshot verify", dir.path()).0, "a truncated snapshot is invalid");
     }
 
     #[test]
-    fn nothing_to_look_at() {
+    fn missing_log_or_snapshot_is_reported() {
         let dir = tempfile::tempdir().expect("a folder");
         let (sound, text) = said("log dump", dir.path());
         assert!(!sound && text.ends_with("no log"), "{text}");

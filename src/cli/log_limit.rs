@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_lines_is_counted_and_others_are_logged() {
+    fn repeated_lines_are_rate_limited_without_suppressing_other_lines() {
         let (limit, count) = (LogLimit::default(), Arc::new(AtomicU32::new(0)));
         let logged = || count.swap(0, Ordering::Relaxed);
         let subscriber = tracing_subscriber::registry().with(Count(count.clone())).with(limit.clone());
@@ -261,17 +261,17 @@ mod tests {
             assert_eq!(logged(), 2001);
             assert_eq!(limit.end_period(), [summary(u64::from(1000 - LINES_MAX))]);
             flood(1000);
-            assert_eq!(logged(), 1, "one more in each period");
+            assert_eq!(logged(), 1, "one more line is allowed per period");
             assert_eq!(limit.end_period(), [summary(999)]);
             (0..LINES_MAX).for_each(|_| assert_eq!(limit.end_period(), []));
-            assert!(limit.lock().is_empty(), "forgotten when it was quiet for long");
+            assert!(limit.lock().is_empty(), "idle entries are removed");
             flood(1000);
             assert_eq!(logged(), LINES_MAX);
         });
     }
 
     #[test]
-    fn lines_about_a_stranger_do_not_hide_those_about_a_member() {
+    fn lines_about_an_unknown_peer_do_not_suppress_lines_about_a_member() {
         let (limit, count) = (LogLimit::default(), Arc::new(AtomicU32::new(0)));
         let subscriber = tracing_subscriber::registry().with(Count(count.clone())).with(limit.clone());
         let line = |peer: &str, server: i64| {

@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_say_what_where_and_what_to_do() {
+    fn errors_include_cause_location_and_advice() {
         let failure = Failure::from(config(&[("tickTime", "x")]).unwrap_err());
         assert_eq!(
             failure.text(),
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_keys_end_a_check_unless_they_are_allowed() {
+    fn unknown_keys_fail_the_check_unless_allowed() {
         let config = config(&[("noSuchKey", "1"), ("tickTme", "1")]).unwrap();
         let failure = check_keys(&config, false).unwrap_err();
         assert!(failure.text().starts_with("zoo-server: unknown keys: noSuchKey, tickTme\n"), "{}", failure.text());

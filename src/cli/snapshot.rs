@@ -33,7 +33,7 @@ pub(super) fn dump(args: &SnapshotDumpArgs, out: &mut impl Write) -> Result<bool
     let data = if args.data { Data::Whole } else { Data::Length };
     // All snapshots are versions of the same tree, so dump only the newest unless a file is given.
     let snapshots = target.snapshots(&mut disk)?;
-    let snapshot = snapshots.last().expect("there is at least one");
+    let snapshot = snapshots.last().expect("there is at least one snapshot");
     let file = snapshot.name();
     let mut written = Ok(());
     let whole = snapshot

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn the_banner_says_where_and_how() {
+    fn banner_shows_address_data_directory_and_connect_command() {
         let config = config(&[("dataDir", "/d"), ("dataLogDir", "/l")]).unwrap();
         let text = banner(&config, "[::]:2181".parse().unwrap(), None, true, &[("console", "http://h:1/".to_owned())]);
         assert!(text.contains("\n  console     http://h:1/\n"), "{text}");

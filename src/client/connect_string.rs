@@ -101,11 +101,11 @@ mod tests {
         assert_eq!(parsed.hosts, [host("a", 1), host("b", 2181), host("::1", 3), host("fe80::1", 2181)]);
         assert_eq!(parsed.chroot, "/app/x");
         assert_eq!(parsed.hosts[2].to_string(), "[::1]:3");
-        assert_eq!(ConnectString::parse("a:1/").expect("root is no chroot").chroot, "");
+        assert_eq!(ConnectString::parse("a:1/").expect("a chroot of / is valid").chroot, "");
     }
 
     #[test]
-    fn bad_ones_are_refused() {
+    fn invalid_connect_strings_are_rejected() {
         for text in ["", ",", "a:x", "a:99999", ":1", "[::1", "a:1/b/", "a:1//b"] {
             assert!(ConnectString::parse(text).is_err(), "{text}");
         }

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_come_whole_however_the_bytes_drip() {
+    fn frames_are_reassembled_from_reads_of_any_size() {
         let payloads: Vec<Vec<u8>> = [0, 1, 5, 70_000, 3].iter().map(|len| vec![7; *len]).collect();
         let mut bytes = Vec::new();
         payloads.iter().for_each(|payload| put_frame(&mut bytes, |out| out.put_bytes(payload)));

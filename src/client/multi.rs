@@ -200,7 +200,7 @@ mod tests {
     use crate::wire::multi::MultiResult;
 
     #[test]
-    fn results_of_a_multi_come_back() {
+    fn multi_results_are_decoded() {
         let stat = Stat { version: 3, ..Stat::default() };
         let mut out = Vec::new();
         for result in [

@@ -46,9 +46,9 @@ impl Peer {
 
     fn frame(&mut self) -> Vec<u8> {
         let mut len = [0; 4];
-        self.0.read_exact(&mut len).expect("a frame comes");
+        self.0.read_exact(&mut len).expect("a frame arrives");
         let mut payload = vec![0; usize::try_from(i32::from_be_bytes(len)).expect("a sane length")];
-        self.0.read_exact(&mut payload).expect("a whole frame comes");
+        self.0.read_exact(&mut payload).expect("a complete frame arrives");
         payload
     }
 
@@ -67,7 +67,7 @@ impl Peer {
             }
             .encode(out);
         });
-        self.0.write_all(&out).expect("the client listens");
+        self.0.write_all(&out).expect("the client is still connected");
         (request.session, request.last_zxid_seen)
     }
 
@@ -93,7 +93,7 @@ impl Peer {
     }
 
     fn send(&mut self, bytes: &[u8]) {
-        self.0.write_all(bytes).expect("the client listens");
+        self.0.write_all(bytes).expect("the client is still connected");
     }
 }
 
@@ -110,11 +110,11 @@ fn client(host: &HostPort, chroot: &str) -> (Client, Receiver<Event>) {
 }
 
 fn next(events: &Receiver<Event>) -> Event {
-    events.recv_timeout(WAIT_MAX).expect("an event comes")
+    events.recv_timeout(WAIT_MAX).expect("an event arrives")
 }
 
 #[test]
-fn a_lost_connection_goes_on_with_the_session_the_identities_and_the_watches() {
+fn reconnecting_restores_the_session_the_identities_and_the_watches() {
     let (host, server) = serve(|listener| {
         let mut peer = Peer::accept(&listener);
         assert_eq!(peer.handshake(7, 30_000).0, SessionId::NONE);
@@ -172,11 +172,11 @@ fn a_lost_connection_goes_on_with_the_session_the_identities_and_the_watches() {
     assert_eq!(next(&events), Event::Connection(ConnectionState::Closed));
     let refused = client.exists("/a").expect_err("closed");
     assert_eq!(refused.code(), Some(ErrorCode::SESSION_EXPIRED));
-    server.join().expect("the script went through");
+    server.join().expect("the scripted server finishes");
 }
 
 #[test]
-fn events_come_before_the_answers_behind_them() {
+fn events_are_delivered_before_later_responses() {
     let (host, server) = serve(|listener| {
         let mut peer = Peer::accept(&listener);
         peer.handshake(1, 30_000);
@@ -196,15 +196,15 @@ fn events_come_before_the_answers_behind_them() {
     assert_eq!(next(&events), Event::Connection(ConnectionState::Connected));
     let created = client.create_with("/a", None, CreateMode::Persistent, &AclList::OPEN);
     assert_eq!(created.as_deref(), Ok("/a"));
-    let event = events.try_recv().expect("the event was told of before");
+    let event = events.try_recv().expect("the event was delivered before the response");
     assert!(matches!(event, Event::Watch(WatchEvent { kind: EventType::NodeCreated, .. })));
     assert_eq!(next(&events), Event::Connection(ConnectionState::Connecting));
     drop(client);
-    server.join().expect("the script went through");
+    server.join().expect("the scripted server finishes");
 }
 
 #[test]
-fn an_expired_session_is_the_end() {
+fn session_expiry_is_a_terminal_state() {
     let (host, server) = serve(|listener| {
         Peer::accept(&listener).handshake(1, 30_000);
         Peer::accept(&listener).handshake(0, 0);
@@ -215,11 +215,11 @@ fn an_expired_session_is_the_end() {
     }
     assert_eq!(client.state(), ConnectionState::Expired);
     assert_eq!(client.sync("/").map_err(|error| error.code()), Err(Some(ErrorCode::SESSION_EXPIRED)));
-    server.join().expect("the script went through");
+    server.join().expect("the scripted server finishes");
 }
 
 #[test]
-fn refused_credentials_are_the_end() {
+fn authentication_failure_is_a_terminal_state() {
     let (host, server) = serve(|listener| {
         let mut peer = Peer::accept(&listener);
         peer.handshake(1, 30_000);
@@ -233,16 +233,16 @@ fn refused_credentials_are_the_end() {
     assert_eq!(client.add_auth("nope", b"").map_err(|error| error.code()), Err(Some(ErrorCode::AUTH_FAILED)));
     assert_eq!(next(&events), Event::Connection(ConnectionState::AuthFailed));
     assert!(!client.state().is_alive());
-    server.join().expect("the script went through");
+    server.join().expect("the scripted server finishes");
 }
 
 #[test]
-fn requests_without_a_server_end() {
+fn requests_fail_when_no_server_is_reachable() {
     // Find a port on which nothing listens, by binding a free one and closing it again.
     let port = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port").port();
     let host = HostPort { host: "127.0.0.1".to_owned(), port };
     let (client, _events) = client(&host, "");
-    let error = client.children("/").expect_err("nobody is there");
+    let error = client.children("/").expect_err("no server is listening");
     assert_eq!(error.to_string(), format!("children / failed: cannot connect to 127.0.0.1:{port}: connection refused"));
     assert_eq!(error.code(), Some(ErrorCode::CONNECTION_LOSS));
     assert!(client.state().is_alive());
@@ -275,7 +275,7 @@ fn many_requests_are_in_flight_at_once() {
         assert_eq!(multi.wait(), Ok(vec![MultiOutcome::Checked]));
     }
     assert_eq!(client.session_id(), SessionId(3));
-    server.join().expect("the script went through");
+    server.join().expect("the scripted server finishes");
 }
 
 #[test]
@@ -293,7 +293,7 @@ fn a_request_times_out_and_its_late_response_is_skipped() {
     let client = client.expect("a session");
     assert_eq!(client.sync("/"), Err(Error::new("sync", Some("/"), ErrorCode::REQUEST_TIMEOUT)));
     drop(client);
-    server.join().expect("the script went through");
+    server.join().expect("the scripted server finishes");
 }
 
 #[test]

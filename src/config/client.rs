@@ -39,7 +39,7 @@ impl ClientConfig {
         let limit = |number: i32| u32::try_from(number).ok().filter(|&number| number > 0);
         let request_len = settings.lenient_int("jute.maxbuffer", 0xf_ffff);
         let request_len_max = u32::try_from(request_len).ok().filter(|&len| len >= 64).ok_or_else(|| {
-            let setting = settings.text("jute.maxbuffer").expect("its default is large enough");
+            let setting = settings.text("jute.maxbuffer").expect("the default is large enough, so the key is set");
             setting.refuse(
                 format!("{request_len} bytes are too few for any request"),
                 "use a size in bytes; the default is 0xfffff",

@@ -234,7 +234,7 @@ mod tests {
         let moved = lay_out(&[0, 1], CoreSettings { log: Some(1), ..Default::default() });
         assert_eq!(moved, Cores { shards: vec![0], replica: 0, log: 1, spin_us: 0 }, "the other core is not left idle");
         let two = lay_out(&[0, 1], CoreSettings { shards: Some(2), ..Default::default() });
-        assert_eq!(two.shards, [0, 1], "the first beside the replica");
+        assert_eq!(two.shards, [0, 1], "the first shard shares the replica's core");
         assert_eq!(cores(3), Cores { shards: vec![1, 2], replica: 0, log: 0, spin_us: 0 });
         assert_eq!(cores(4), Cores { shards: vec![1, 2, 3], replica: 0, log: 0, spin_us: 0 });
         assert_eq!(cores(5), Cores { shards: vec![2, 3, 4], replica: 0, log: 1, spin_us: SPIN_US_DEFAULT });
@@ -242,19 +242,19 @@ mod tests {
     }
 
     #[test]
-    fn the_log_goes_where_the_disk_interrupts() {
+    fn log_thread_runs_on_the_core_that_handles_disk_interrupts() {
         let cores =
             |n: usize, disk| Cores::lay_out(&(0..n).collect::<Vec<_>>(), Some(disk), &CoreSettings::default()).unwrap();
         assert_eq!(cores(1, 0), Cores { shards: vec![0], replica: 0, log: 0, spin_us: 0 });
         assert_eq!(cores(2, 1), Cores { shards: vec![0], replica: 0, log: 1, spin_us: 0 });
         assert_eq!(cores(4, 2), Cores { shards: vec![0, 1, 3], replica: 2, log: 2, spin_us: 0 });
         assert_eq!(cores(6, 3), Cores { shards: vec![1, 2, 4, 5], replica: 0, log: 3, spin_us: SPIN_US_DEFAULT });
-        assert_eq!(cores(2, 7), Cores { shards: vec![1], replica: 1, log: 0, spin_us: 0 }, "a core that is not ours");
+        assert_eq!(cores(2, 7), Cores { shards: vec![1], replica: 1, log: 0, spin_us: 0 }, "unavailable disk core");
         let set = CoreSettings { shards: Some(2), replica: Some(0), log: Some(1), ..Default::default() };
         assert_eq!(
             Cores::lay_out(&[0, 1], Some(1), &set).unwrap(),
             Cores { shards: vec![1, 0], replica: 0, log: 1, spin_us: 0 },
-            "what is said counts more"
+            "explicit settings take precedence"
         );
     }
 
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_core_that_is_not_ours_is_refused() {
+    fn unavailable_core_is_rejected() {
         let settings = CoreSettings { log: Some(9), ..Default::default() };
         let error = Cores::lay_out(&[0, 1, 2, 5], None, &settings).unwrap_err();
         assert_eq!(error.to_string(), "zoo.log.core: this process may not run on core 9; use one of 0-2,5");

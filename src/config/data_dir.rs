@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn our_folders_are_made_and_found_again() {
+    fn data_directories_are_created_and_reused() {
         let dir = tempfile::tempdir().unwrap();
         let (data, log) = (dir.path().join("a/data"), dir.path().join("log"));
         assert_eq!(prepare(&data, &data, false).unwrap_err().kind, ErrorKind::DataFolder);
@@ -228,7 +228,7 @@ mod tests {
         prepare(data.path(), log.path(), true).unwrap();
         assert_eq!(check(true), Ok(false), "a new server");
         expect_log(data.path(), log.path());
-        check(false).expect("one that failed before it had a log");
+        check(false).expect("the server failed before it created a log");
         let segment = log.path().join("zoo-1/log.0000000000000001");
         fs::write(&segment, "").unwrap();
         check(false).expect("its log is there");
@@ -239,30 +239,30 @@ mod tests {
             assert_eq!(error.kind, ErrorKind::DataFolder);
             assert!(error.to_string().contains("zoo-1: the transaction log is missing"), "{error}");
         }
-        assert_eq!(check(true), Ok(true), "the operator says that it is gone for good");
+        assert_eq!(check(true), Ok(true), "the initialize marker confirms the loss of the log");
         fs::rename(log.path().join("elsewhere"), &segment).unwrap();
         assert_eq!(check(true), Ok(false), "mounted again");
     }
 
     #[test]
-    fn a_snapshot_without_a_log_is_the_operators_word_away_from_being_served() {
+    fn snapshot_without_a_log_requires_the_initialize_marker() {
         let dir = tempfile::tempdir().unwrap();
         let check = |is_marked| check_log(dir.path(), dir.path(), is_marked);
         prepare(dir.path(), dir.path(), true).unwrap();
         fs::write(dir.path().join("zoo-1/snapshot.0000000100000005"), "").unwrap();
-        check(false).expect_err("a snapshot is written of a log");
-        assert_eq!(check(true), Ok(true), "it was put there by hand");
+        check(false).expect_err("a snapshot implies that a log existed");
+        assert_eq!(check(true), Ok(true), "the operator restored the snapshot manually");
         fs::write(dir.path().join("zoo-1/log.0000000000000007"), "").unwrap();
         check(false).expect("a log whose older segments were purged");
         let log = tempfile::tempdir().unwrap();
         prepare(dir.path(), log.path(), true).unwrap();
         check_log(dir.path(), log.path(), false)
-            .expect("dataLogDir is new: opening the disk says where the segments have to go");
+            .expect("dataLogDir is new: misplaced segments are reported later, when the disk is opened");
     }
 
     /// A joining member is killed while it installs the leader's snapshot.
     #[test]
-    fn an_installation_that_was_cut_off_is_no_lost_log() {
+    fn interrupted_snapshot_install_is_not_treated_as_a_lost_log() {
         let (data, log) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         prepare(data.path(), log.path(), true).unwrap();
         fs::write(data.path().join("zoo-1/has-log"), "").unwrap();
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn the_operators_word_holds_once() {
+    fn initialize_marker_applies_only_once() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(take_initialize(dir.path()), Ok(false));
         assert_eq!(take_initialize(&dir.path().join("missing")), Ok(false));
@@ -291,9 +291,9 @@ mod tests {
         let error = check(false, false).unwrap_err();
         assert_eq!(error.kind, ErrorKind::DataFolder);
         assert!(error.to_string().contains("must not vote"), "{error}");
-        check(true, false).expect("the operator says that it is new");
+        check(true, false).expect("the initialize marker declares the server new");
         fs::write(dir.path().join("zoo-1/log"), "").unwrap();
-        check(false, false).expect("it has data");
+        check(false, false).expect("the server has data");
     }
 
     #[test]

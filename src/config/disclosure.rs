@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn no_way_of_writing_a_secret_shows_it() {
+    fn secrets_are_redacted_in_every_syntax() {
         for (text, expected) in [
             ("ssl.keyStore.password=hunter2", "ssl.keyStore.password=********\n"),
             ("zookeeper.ssl.trustStore.password hunter2\r\n", "zookeeper.ssl.trustStore.password=********\n"),

@@ -142,7 +142,7 @@ mod tests {
 
     /// `quorum::member` tests the syntax of a line. This test checks that the error cites the line.
     #[test]
-    fn a_server_line_that_is_wrong_is_named() {
+    fn error_names_the_invalid_server_line() {
         for (text, kind, words) in [
             ("server.1=zk1:2888", ErrorKind::Value, "zoo.cfg:1: server.1: \"zk1:2888\" does not have the form"),
             (

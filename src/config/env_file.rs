@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn what_needs_a_shell_is_named_and_not_run() {
+    fn lines_that_need_a_shell_are_reported_and_not_executed() {
         let script = "X=`hostname`\n\
             SERVER_JVMFLAGS=\"-Dhost=$(hostname)\"\n\
             ulimit -n 65536\n\
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_that_are_not_set_are_named() {
+    fn unset_variables_are_reported() {
         let (variables, problems) = run("JVMFLAGS=\"$JVMFLAGS -Dx=$ZK_HOME/jaas.conf\"\nPATH=$PATH:/x", &[]);
         assert_eq!(variables["JVMFLAGS"], " -Dx=/jaas.conf");
         assert_eq!(problems.unset, BTreeSet::from(["ZK_HOME".to_owned()]));

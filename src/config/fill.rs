@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn values_reach_their_rooms() {
+    fn configured_values_reach_the_module_options() {
         let options = options(&[
             ("dataDir", "/data"),
             ("dataLogDir", "/log"),
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_reach_their_rooms() {
+    fn defaults_reach_the_module_options() {
         let options = options(&[]);
         assert_eq!(options.listen.unwrap().to_string(), "127.0.0.1:2181");
         assert_eq!(options.storage.snapshots_retained, 3);

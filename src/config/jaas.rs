@@ -214,7 +214,7 @@ mod tests {
                 user_super=\"super_secret\"   # no comment to Java
                 ;
             };";
-        assert_eq!(parse(text).unwrap_err().line, 8, "a number sign is no comment");
+        assert_eq!(parse(text).unwrap_err().line, 8, "# does not start a comment");
         let sections = parse(&text.replace("# no comment to Java", "// one")).unwrap();
         assert_eq!(sections["QuorumServer"], [LoginModule { class: "a.B".to_owned(), options: own(&[]) }]);
         let server = &sections["Server"];
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_have_a_line() {
+    fn errors_include_the_line_number() {
         for (text, line, problem) in [
             ("Server {\n M required\n a=\"x\n\";};", 3, "unterminated string"),
             ("Server {\n M needed a=b;};", 2, "\"needed\" is neither"),

@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn scripts_beside_zoo_cfg_count_as_in_apaches_start_scripts() {
+    fn env_scripts_next_to_zoo_cfg_apply_as_in_apaches_start_scripts() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = |name: &str| folder.path().join(name);
         fs::write(path("zookeeper-env.sh"), "export JVMFLAGS=\"-Djute.maxbuffer=5 $JVMFLAGS\"\nulimit -n 9\n")
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_protection_is_never_lost_with_a_line_that_needs_a_shell() {
+    fn security_flag_on_a_line_that_needs_a_shell_is_never_silently_dropped() {
         let flag = "-Dzookeeper.sessionRequireClientSASLAuth";
         for (script, applies, is_refused) in [
             (
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn monitoring_over_jmx_is_named_without_flags_too() {
+    fn jmx_port_causes_a_notice_even_without_jvm_flags() {
         let mut notices = Vec::new();
         Flags::read(&variables(&[("JMXPORT", "9010")]), None, &mut notices);
         assert_eq!(notices.len(), 1);

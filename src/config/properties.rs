@@ -192,7 +192,7 @@ mod tests {
         assert_eq!(pair("a= =b"), own("a", "=b"));
         assert_eq!(pair("a =:b"), own("a", ":b"));
         assert_eq!(pair("server.1=[::1]:2888:3888"), own("server.1", "[::1]:2888:3888"));
-        assert_eq!(pair("a=b "), own("a", "b "), "the value's trailing blanks are its own");
+        assert_eq!(pair("a=b "), own("a", "b "), "trailing blanks are part of the value");
     }
 
     #[test]

@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn the_prefix_is_optional_and_the_last_value_counts() {
+    fn prefix_is_optional_and_the_last_value_wins() {
         let mut settings = settings(&[("snapCount", "1"), ("zookeeper.snapCount", " 7 ")]);
         assert_eq!(settings.lenient_int("snapCount", 9), 7);
         assert_eq!(settings.lenient_int("other", 9), 9);

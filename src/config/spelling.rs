@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn typos_and_what_was_meant() {
+    fn typos_map_to_the_intended_key() {
         for (key, meant) in [
             ("clientport", Some("clientPort")),
             ("client.port", Some("clientPort")),

@@ -74,7 +74,7 @@ mod tests {
 
     /// ZOOKEEPER-1082: a history's epoch takes precedence over its length.
     #[test]
-    fn better_is_epoch_then_zxid_then_id_1082() {
+    fn votes_are_ordered_by_epoch_then_zxid_then_id_1082() {
         let members = Membership::parse_text("server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2").unwrap();
         let ascending = [vote(3, 9, 0), vote(2, 1, 1), vote(3, 1, 1), vote(1, 2, 1), vote(1, -5, 2)];
         for (place, one) in ascending.iter().enumerate() {
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn weight_0_is_never_better() {
+    fn a_candidate_of_weight_0_is_never_better() {
         let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\ngroup.1=1:2:3\nweight.3=0";
         let members = Membership::parse_text(text).unwrap();
         assert!(!vote(3, 9, 9).is_better_than(&vote(1, 1, 1), &members));
@@ -96,7 +96,7 @@ mod tests {
 
     /// ZOOKEEPER-1732, ZOOKEEPER-1805: which votes count together during and after an election.
     #[test]
-    fn what_counts_together_1732_1805() {
+    fn vote_agreement_during_and_after_an_election_1732_1805() {
         let looking = vote(1, 5, 3);
         let established = Vote { state: ServerState::Following, ..looking };
         let leading = Vote { state: ServerState::Leading, ..looking };

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quantiles_of_many_values_are_within_a_hundredth() {
+    fn quantiles_of_many_values_are_within_one_percent() {
         let mut histogram = Histogram::default();
         // The values span five orders of magnitude. Each value equals its rank, so the exact quantiles are known.
         for us in 1..=1_000_000 {
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_that_many_share_counts_for_each() {
+    fn record_n_equals_recording_the_value_n_times() {
         let (mut together, mut singly) = (Histogram::default(), Histogram::default());
         for (us, count) in [(0, 3), (7, 90), (1_000, 6), (50_000, 1)] {
             together.record_n(Duration::from_micros(us), count);
@@ -168,11 +168,11 @@ mod tests {
         }
         assert_eq!(together.quantile(0.03), 0);
         assert_eq!(together.quantile(0.5), 7);
-        assert_eq!(together.quantile(0.999), 50_000, "no bucket's end above the most that occurred");
+        assert_eq!(together.quantile(0.999), 50_000, "a quantile never exceeds the maximum");
     }
 
     #[test]
-    fn what_is_too_long_counts_as_the_longest_and_its_memory_does_not_grow() {
+    fn excessive_latencies_go_to_the_last_bucket_and_memory_stays_bounded() {
         let mut histogram = Histogram::default();
         let buckets = histogram.buckets.len();
         let hour_us = 3_600_000_000;
@@ -183,14 +183,14 @@ mod tests {
         assert!(histogram.quantile(0.5) >= LATENCY_US_MAX, "{}", histogram.quantile(0.5));
         assert_eq!(histogram.buckets.len(), 3);
         let bytes = histogram.buckets.distinct_values() * size_of::<u64>();
-        assert!(bytes <= 24 << 10, "{bytes} bytes, as the room's page says");
+        assert!(bytes <= 24 << 10, "{bytes} bytes exceed the documented limit");
         histogram.reset();
         assert_eq!(histogram.buckets.len(), buckets);
         assert_eq!((histogram.quantile(0.99), histogram.tally().max(), histogram.tally().min()), (0, 0, 0));
     }
 
     #[test]
-    fn threads_histograms_merge() {
+    fn per_thread_histograms_merge() {
         let (mut one, mut other, mut all) = (Histogram::default(), Histogram::default(), Histogram::default());
         for us in 0..10_000 {
             let value = us * 37 % 9_973;

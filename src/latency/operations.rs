@@ -117,7 +117,7 @@ mod tests {
     const US: fn(u64) -> Duration = Duration::from_micros;
 
     #[test]
-    fn every_operation_of_a_client_has_its_place() {
+    fn every_client_operation_is_recorded_under_its_name() {
         for op in (-20..200).map(OpCode).filter(|op| *op != OpCode::ERROR) {
             let mut operations = Operations::default();
             operations.record_n(op, US(1), 1);
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn kinds_are_all_operations() {
+    fn read_and_update_tallies_cover_all_operations() {
         let mut operations = Operations::default();
         operations.record_n(OpCode::GET_DATA, US(10), 3);
         operations.record_n(OpCode::SYNC, US(30), 1);
@@ -144,7 +144,7 @@ mod tests {
         let all = operations.tally();
         assert_eq!((all.count, all.sum, all.min(), all.max()), (7, 1_160, 10, 500));
         operations.reset();
-        assert_eq!(operations.iter().count(), 0, "what has not occurred since is not told");
+        assert_eq!(operations.iter().count(), 0, "no operations are reported after a reset");
         assert_eq!(operations.tally(), Tally::default());
     }
 }

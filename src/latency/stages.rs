@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stages_are_told_apart_and_merge() {
+    fn stages_are_recorded_separately_and_merge() {
         let (mut shard, mut replica) = (Stages::default(), Stages::default());
         shard.record_n(Stage::Decode, Duration::from_micros(20), 32);
         shard.record_n(Stage::Answer, Duration::from_micros(5), 0);

@@ -302,15 +302,15 @@ mod tests {
     fn check_acl() {
         assert!(may(&[(31, "world", "anyone")], Perms::ADMIN, &[]));
         assert!(!may(&[(1, "world", "anyone")], Perms::WRITE, &ids()));
-        assert!(may(&[(1, "world", "anyone")], Perms(Perms::READ.0 | Perms::ADMIN.0), &ids()), "any of them will do");
+        assert!(may(&[(1, "world", "anyone")], Perms(Perms::READ.0 | Perms::ADMIN.0), &ids()), "either is enough");
         assert!(may(&[(2, "digest", "bob:h")], Perms::WRITE, &ids()));
         assert!(!may(&[(2, "digest", "bob:x")], Perms::WRITE, &ids()));
         assert!(!may(&[(1, "digest", "bob:h")], Perms::WRITE, &ids()));
         assert!(may(&[(2, "ip", "10.0.0.0/24")], Perms::WRITE, &ids()));
         assert!(!may(&[(2, "ip", "10.0.1.0/24")], Perms::WRITE, &ids()));
         assert!(!may(&[(31, "sasl", "bob")], Perms::WRITE, &[Id::new("sasl", "bob")]), "no such provider");
-        assert!(may(&[(31, "digest", "x:y")], Perms::WRITE, &[Id::new("super", "")]), "super may");
-        assert!(may(&[], Perms::WRITE, &[]), "a list without entries forbids nothing");
+        assert!(may(&[(31, "digest", "x:y")], Perms::WRITE, &[Id::new("super", "")]), "the super user bypasses ACLs");
+        assert!(may(&[], Perms::WRITE, &[]), "an empty ACL allows everything");
         let entry = AclEntry::new(list(&[(1, "digest", "x:y")]));
         assert_eq!(check(&entry, Perms::READ, &[], &Options { skip_acl: true, ..Options::default() }), Ok(()));
         assert_eq!(check(&entry, Perms::READ, &[], &Options::default()), Err(ErrorCode::NO_AUTH));
@@ -340,14 +340,14 @@ mod tests {
     }
 
     #[test]
-    fn zookeeper_1877_lists_are_checked_whole_and_without_repetitions() {
+    fn zookeeper_1877_acls_are_fully_validated_and_deduplicated() {
         let twice = [(1, "world", "anyone"), (2, "digest", "a:b"), (1, "world", "anyone")];
         assert_eq!(fixed(&twice), Ok(list(&twice[..2])));
         assert_eq!(fixed(&[(1, "world", "anyone"), (2, "world", "anyone")]).map(|list| list.iter().count()), Ok(2));
     }
 
     #[test]
-    fn auth_stands_for_what_the_client_has_proved() {
+    fn the_auth_scheme_expands_to_the_clients_authenticated_identities() {
         assert_eq!(fixed(&[(5, "auth", "ignored")]), Ok(list(&[(5, "digest", "bob:h"), (5, "digest", "eve:h")])));
         let ip_only = [Id::new("ip", "10.0.0.1")];
         assert_eq!(
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn what_auth_stands_for_is_measured_before_it_is_built() {
+    fn the_size_of_an_auth_expansion_is_checked_before_it_is_built() {
         // 20,000 entries for an identity of 1,000 bytes would expand to 20 MB.
         let identities = [Id::new("digest", format!("{}:h", "u".repeat(980)))];
         let entries: Vec<Acl<'_>> =
@@ -381,7 +381,7 @@ mod tests {
         let brought = list(&[(1, "auth", ""), (31, "digest", "a:b"), (2, "auth", ""), (8, "auth", "x")]);
         let fixed = |count: usize| {
             let fixed = fixup(&brought, &identities[..count], &Options::default(), 1 << 20, weak_hash)
-                .expect("it is short enough");
+                .expect("the ACL is within the size limit");
             fixed.iter().map(|acl| (acl.perms.0, acl.id.id.into_owned())).collect::<Vec<_>>()
         };
         assert_eq!(fixed(2).len(), 3 * 2 + 1, "as Apache stores them");
@@ -390,7 +390,7 @@ mod tests {
         assert_eq!(stored[0], (11, "u0:h".to_owned()));
         assert_eq!(stored[1000], (31, "a:b".to_owned()));
         let long = [Id::new("digest", format!("{}:h", "u".repeat(3500)))];
-        let stored = fixup(&brought, &long, &Options::default(), 1 << 20, weak_hash).expect("it is short enough");
+        let stored = fixup(&brought, &long, &Options::default(), 1 << 20, weak_hash).expect("the ACL fits");
         assert_eq!(
             stored.iter().map(|acl| acl.perms.0).collect::<Vec<_>>(),
             [11, 31],
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn short_and_long_lists_are_checked_alike() {
+    fn short_and_long_acls_give_the_same_verdicts() {
         let mut identities: Vec<Id<'_>> = (0..100).map(|n| Id::new("digest", format!("u{}:h", n * 7 % 100))).collect();
         identities.push(Id::new("ip", "10.0.0.1"));
         let named = |names: std::ops::Range<usize>| {
@@ -433,11 +433,11 @@ mod tests {
                 allowed += usize::from(verdict.is_ok());
             }
         }
-        assert!(allowed > entries.len() * 3 && allowed < entries.len() * 9, "some may and some may not: {allowed}");
+        assert!(allowed > entries.len() * 3 && allowed < entries.len() * 9, "expected both verdicts: {allowed}");
     }
 
     #[test]
-    fn verdicts_are_remembered_by_list_and_permission() {
+    fn verdicts_are_cached_by_acl_and_permission() {
         let (verdicts, options) = (Verdicts::default(), Options::default());
         let identities: Vec<Id<'_>> = (0..1000).map(|n| Id::new("digest", format!("u{n}:h"))).collect();
         let entries: Vec<_> = (0..20)

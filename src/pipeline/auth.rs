@@ -347,7 +347,7 @@ mod tests {
     fn matches(scheme: &'static str, id: &str, acl_id: &'static str, options: &Options) -> bool {
         let acl = Acl { perms: Perms::READ, id: Id::new(scheme, acl_id) };
         let entry = AclEntry::new(AclList::from_entries([acl].iter()));
-        let scheme = Scheme::named(scheme, options).expect("a scheme that is there");
+        let scheme = Scheme::named(scheme, options).expect("a known scheme");
         scheme.allowed(&entry, id, options) == Perms::READ
     }
 
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn sasl_and_x509_are_there_if_they_are_asked_for() {
+    fn sasl_and_x509_schemes_are_available_when_enabled() {
         assert_eq!(Scheme::named("sasl", &options()), None);
         assert_eq!(Scheme::named("x509", &options()), None);
         let options = Options {
@@ -415,7 +415,7 @@ mod tests {
         };
         let sasl = |id, acl_id| matches("sasl", id, acl_id, &options);
         assert!(sasl("bob", "bob") && !sasl("bob", "eve"));
-        assert!(sasl("super", "eve"), "super is every user of SASL");
+        assert!(sasl("super", "eve"), "super matches every SASL user");
         assert!(sasl("bob", "any"), "letAnySaslUserDoX");
         let x509 = |id, acl_id| matches("x509", id, acl_id, &options);
         assert!(x509("CN=a", "CN=a") && !x509("CN=a", "CN=b"));
@@ -510,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn identities_stand_in_the_order_of_javas_hash_set() {
+    fn identities_are_ordered_as_in_javas_hash_set() {
         // The expected values were printed by OpenJDK 17 with the classes of Debian's zookeeper.jar.
         let all = [
             ("ip", "127.0.0.1"),

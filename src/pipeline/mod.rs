@@ -544,7 +544,7 @@ impl Pipeline {
         } else {
             self.tree.apply(&header, &txn, sink.changes)
         };
-        let Txn::Multi(subs) = &txn else { unreachable!("it was made a multi above") };
+        let Txn::Multi(subs) = &txn else { unreachable!("the transaction was built as a multi above") };
         assert_eq!(subs.len(), applied.subs.len(), "the tree must look at all of a prepared multi");
         let done = if failed == Some(ErrorCode::SESSION_MOVED) {
             Done { close: true, ..self.logged(header, ErrorCode::SESSION_MOVED) }
@@ -602,7 +602,7 @@ impl Pipeline {
     fn next_header(&mut self, time: WallTime, session: SessionId, cxid: i32, op: OpCode) -> TxnHeader {
         assert!(!self.is_epoch_full(), "the epoch is full at {}: a leader must step down before this", self.zxid);
         // As in Apache, a standalone server lets the counter overflow into the next epoch.
-        self.zxid = Zxid(self.zxid.0.checked_add(1).expect("2^63 transactions are more than any server lives to see"));
+        self.zxid = Zxid(self.zxid.0.checked_add(1).expect("no server reaches 2^63 transactions"));
         TxnHeader { session, cxid, zxid: self.zxid, time, op }
     }
 

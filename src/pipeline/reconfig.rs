@@ -69,7 +69,7 @@ impl Pipeline {
             // A standalone server has nothing to reconfigure.
             (Ok(()), false) => Err(ErrorCode::UNIMPLEMENTED),
             (Ok(()), true) => {
-                let quorum = quorum.expect("whoever leads says who could decide before it has a reconfig processed");
+                let quorum = quorum.expect("the leader provides its quorum view before a reconfig is processed");
                 // The new configuration's version is the zxid that this transaction will get.
                 changed(&quorum, &wish, Zxid(self.zxid.0 + 1))
                     .and_then(|changed| prep.may_change_config().map(|()| changed))

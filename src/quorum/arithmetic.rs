@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn hierarchy_wants_most_groups_with_most_of_their_weight() {
+    fn a_hierarchical_quorum_needs_a_weight_majority_in_a_majority_of_groups() {
         let (quorums, voters) = hierarchy(&[&[1, 2, 3], &[4, 5, 6], &[7, 8, 9]], &[]);
         for (acks, decides) in [
             (&[1, 2, 4, 5][..], true),
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn weight_0_never_decides_and_a_group_of_weight_0_is_no_group() {
+    fn servers_and_groups_of_weight_0_do_not_count() {
         let (quorums, voters) = hierarchy(&[&[1, 2, 3], &[4, 5, 6], &[7, 8, 9]], &[(7, 0), (8, 0), (9, 0), (6, 0)]);
         // Group 3 has weight 0, so both other groups must agree. Servers 4 and 5 hold all the weight of group 2.
         assert!(quorums.contains_quorum(&voters, list(&[1, 2, 4, 5])));
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn an_observer_in_a_group_weighs_and_never_acknowledges() {
+    fn an_observer_adds_to_its_groups_weight_but_its_ack_does_not_count() {
         let (quorums, mut voters) = hierarchy(&[&[1, 2, 3]], &[(3, 2)]);
         voters.remove(&ServerId(3));
         // The observer has 2 of the group's weight of 4. The two voters have the other 2, which is not more than half.

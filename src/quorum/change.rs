@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn some_join_and_some_leave() {
+    fn an_incremental_change_adds_and_removes_members() {
         let one_more = "server.1=a:1:2:participant;0.0.0.0:3\nserver.3=c:1:2:participant;0.0.0.0:3\n\
                         server.4=d:1:2:observer;0.0.0.0:9\nversion=100000005";
         assert_eq!(some("server.4=d:1:2:observer;9", "2").unwrap(), one_more);
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn all_are_named_anew() {
+    fn a_non_incremental_change_replaces_all_members() {
         let text = "server.7=x:1:2\nserver.8=y:1:2,server.9=z:1:2:observer";
         let members = "server.7=x:1:2:participant\nserver.8=y:1:2:participant\nserver.9=z:1:2:observer\nversion=7";
         assert_eq!(all(text).unwrap(), members);
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_configuration_is_refused_as_apache_does() {
+    fn an_invalid_change_is_refused_as_in_apache() {
         let is_argument = |made: Result<String, ChangeRefused>, words: &str| {
             assert!(matches!(&made, Err(ChangeRefused::Arguments(why)) if why.contains(words)), "{made:?}");
         };
@@ -217,8 +217,8 @@ mod tests {
         assert!(refused("server.4=a:1:9;8"));
         assert!(refused("server.4=A:9:2;8"));
         assert!(refused("server.4=d:5:6;b:1"));
-        assert!(!refused("server.4=d:1:2;3"), "a wildcard is no address");
-        assert!(!refused("server.1=a:1:2;4"), "its own are its own");
+        assert!(!refused("server.4=d:1:2;3"), "wildcard addresses do not conflict");
+        assert!(!refused("server.1=a:1:2;4"), "a member may keep its own addresses");
         let local = Membership::parse_text("server.1=localhost:1:2;127.0.0.1:3\nserver.2=127.0.0.1:1:2").unwrap();
         let change = Change::Some { joining: Some("server.3=localhost:1:2;127.0.0.1:3"), leaving: None };
         assert!(local.changed(&change, 1, RULES).is_ok());

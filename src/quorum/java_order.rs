@@ -44,7 +44,7 @@ mod tests {
 
     /// Orders printed by Java 17's HashMap (see `membership::tests` for whole texts).
     #[test]
-    fn as_java_lists_them() {
+    fn ids_are_listed_in_java_hash_map_order() {
         assert!(java_order([]).is_empty());
         assert_eq!(java_order([1, 2, 3]), [1, 2, 3]);
         assert_eq!(java_order([2, 3, 17, 100]), [17, 2, 3, 100]);

@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_line_that_is_wrong_says_why() {
+    fn an_invalid_server_line_reports_the_reason() {
         for (value, words) in [
             ("zk1:2888", "form of a server's address"),
             ("zk1", "form of a server's address"),

@@ -111,7 +111,7 @@ impl Membership {
     pub fn to_text(&self) -> String {
         let mut text = String::new();
         for id in java_order(self.members.keys().map(|id| id.0)) {
-            writeln!(text, "server.{id}={}", self.members[&ServerId(id)]).expect("a String takes everything");
+            writeln!(text, "server.{id}={}", self.members[&ServerId(id)]).expect("writing to a String cannot fail");
         }
         if let Quorums::Hierarchical { groups, weights } = &self.quorums {
             let mut lists = BTreeMap::<i64, Vec<String>>::new();
@@ -119,13 +119,13 @@ impl Membership {
                 lists.entry(groups[&ServerId(id)]).or_default().push(id.to_string());
             }
             for group in java_order(lists.keys().copied()) {
-                writeln!(text, "group.{group}={}", lists[&group].join(":")).expect("a String takes everything");
+                writeln!(text, "group.{group}={}", lists[&group].join(":")).expect("writing to a String cannot fail");
             }
             for id in java_order(weights.keys().map(|id| id.0)) {
-                writeln!(text, "weight.{id}={}", weights[&ServerId(id)]).expect("a String takes everything");
+                writeln!(text, "weight.{id}={}", weights[&ServerId(id)]).expect("writing to a String cannot fail");
             }
         }
-        write!(text, "version={:x}", self.version).expect("a String takes everything");
+        write!(text, "version={:x}", self.version).expect("writing to a String cannot fail");
         text
     }
 
@@ -259,7 +259,7 @@ mod tests {
     ];
 
     #[test]
-    fn the_text_is_apaches_byte_for_byte() {
+    fn the_configuration_text_matches_apache_byte_for_byte() {
         for (lines, text) in JAVA {
             let membership = Membership::parse_text(lines).unwrap();
             assert_eq!(&membership.to_text(), text);
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_that_is_wrong_says_why() {
+    fn an_invalid_configuration_reports_the_reason() {
         let many: String = (0..=MEMBERS_MAX).map(|id| format!("server.{id}=a:1:2\n")).collect();
         for (text, words) in [
             ("server.1=a:1:2\nserver.2=b:1:2\ngroup.1=1", "server 2 is not in a group"),

@@ -85,13 +85,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_deleted_is_free_whether_the_system_has_it_back_or_not() {
+    fn deleted_data_counts_as_free_memory_whether_or_not_it_is_returned_to_the_os() {
         let mut memory = Memory::default();
         assert_eq!(memory.free(100, 1000, 50), 900);
         assert_eq!(memory.free(950, 1000, 800), 50);
-        assert_eq!(memory.free(950, 1000, 600), 250, "the tree keeps it");
-        assert_eq!(memory.free(800, 1000, 600), 250, "the system has most of it back");
+        assert_eq!(memory.free(950, 1000, 600), 250, "the tree retains the freed memory");
+        assert_eq!(memory.free(800, 1000, 600), 250, "most freed memory was returned to the OS");
         assert_eq!(memory.free(700, 1000, 600), 300);
-        assert_eq!(memory.free(960, 1000, 810), 40, "all of it is used again");
+        assert_eq!(memory.free(960, 1000, 810), 40, "the freed memory is reused");
     }
 }

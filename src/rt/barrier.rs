@@ -94,23 +94,23 @@ mod tests {
     }
 
     #[test]
-    fn only_that_barrier_is_answered_for_the_kernel_and_only_on_this_thread() {
+    fn filter_intercepts_only_the_expedited_barrier_on_this_thread_and_its_children() {
         // The kernel rejects these flags, so a success must come from the filter.
         let wrong_flags = u32::MAX;
-        let known = membarrier(0, 0).expect("the kernel has barriers");
+        let known = membarrier(0, 0).expect("the kernel supports membarrier");
         assert_ne!(known & i64::from(PRIVATE_EXPEDITED), 0);
         thread::spawn(move || {
             assert_eq!(membarrier(PRIVATE_EXPEDITED, wrong_flags), Err(libc::EINVAL));
             spare_others().expect("a filter is allowed");
             assert_eq!(membarrier(PRIVATE_EXPEDITED, wrong_flags), Ok(0));
-            assert_eq!(membarrier(0, 0), Ok(known), "others reach the kernel");
+            assert_eq!(membarrier(0, 0), Ok(known), "other commands reach the kernel");
             assert_eq!(membarrier(1 << 1, wrong_flags), Err(libc::EINVAL));
             thread::spawn(move || assert_eq!(membarrier(PRIVATE_EXPEDITED, wrong_flags), Ok(0)))
                 .join()
                 .expect("inherited");
         })
         .join()
-        .expect("ends well");
-        assert_eq!(membarrier(PRIVATE_EXPEDITED, wrong_flags), Err(libc::EINVAL), "another thread's");
+        .expect("no panic");
+        assert_eq!(membarrier(PRIVATE_EXPEDITED, wrong_flags), Err(libc::EINVAL), "this thread is unfiltered");
     }
 }

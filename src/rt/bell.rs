@@ -141,11 +141,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wake_before_arming_forbids_sleep_and_one_after_rings() {
+    fn a_wake_before_arming_prevents_sleep_and_a_later_wake_rings_the_bell() {
         let (bell, ear) = Bell::for_executor().expect("a socket pair");
         ear.set_nonblocking(true).expect("non-blocking");
         bell.wake(3);
-        assert!(!bell.arm(), "something is waiting");
+        assert!(!bell.arm(), "a wake is pending");
         assert_eq!(bell.take(), 1 << 3);
         let mut bytes = [std::mem::MaybeUninit::uninit(); 8];
         assert!(ear.recv(&mut bytes).is_err(), "an owner that is awake is not rung");
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn an_eventfd_bell_falls_silent() {
+    fn silencing_a_bell_clears_its_eventfd() {
         let bell = Bell::for_ring().expect("an eventfd");
         assert!(bell.arm());
         bell.wake(0);

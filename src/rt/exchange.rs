@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_change_places() {
+    fn exchange_swaps_the_two_paths() {
         let dir = tempfile::tempdir().expect("a folder");
         let [one, other] = ["one", "other"].map(|name| dir.path().join(name));
         fs::write(&one, "1").expect("written");

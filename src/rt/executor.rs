@@ -717,7 +717,7 @@ mod tests {
             assert_eq!(tasks_alive(), 10, "a finished task is forgotten");
         })
         .expect("starts");
-        handle.join().expect("ends well");
+        handle.join().expect("no panic");
         assert_eq!(dropped.load(Ordering::SeqCst), 10);
     }
 
@@ -728,7 +728,7 @@ mod tests {
             let options = Options { is_pooled: true, ring_depth: 8, ..Options::default() };
             let handle = spawn("pooled", None, options, move || async move {
                 assert_eq!(tasks_alive(), 0, "the previous job has left a task");
-                report.send(thread::current().id()).expect("the test waits");
+                report.send(thread::current().id()).expect("the test is still receiving");
                 spawn_local(sleep(Duration::from_secs(3600)));
                 spawn_local(async move { assert!(!panics, "on purpose") });
                 yield_now().await;
@@ -760,7 +760,7 @@ mod tests {
 
     /// Two futures in one task wait for each other, so one is always ready. The executor must still poll its rings.
     #[test]
-    fn halves_of_a_task_that_wake_each_other_let_the_rings_be_looked_at() {
+    fn futures_that_wake_each_other_do_not_starve_ring_polling() {
         const ROUNDS_MAX: u32 = 2_000;
         let handle = spawn("halves", None, Options::default(), || async {
             let is_over = Rc::new(Cell::new(false));
@@ -775,17 +775,17 @@ mod tests {
                 while !is_over.get() && rounds < ROUNDS_MAX {
                     let begun = clock::now();
                     while clock::now().since(begun) < Duration::from_micros(100) {}
-                    to_other.send(()).await.expect("the other half is there");
+                    to_other.send(()).await.expect("the other future is alive");
                     shift.worked(clock::now().since(begun)).await;
-                    one.recv_many(&mut answers, 1).await.expect("the other half is there");
+                    one.recv_many(&mut answers, 1).await.expect("the other future is alive");
                     rounds += 1;
                 }
                 drop(to_other);
-                assert!(rounds < ROUNDS_MAX, "no ring was looked at in {rounds} rounds");
+                assert!(rounds < ROUNDS_MAX, "no ring was polled in {rounds} rounds");
             };
             let answers = async move {
                 while other.recv_many(&mut Vec::new(), 1).await.is_ok() {
-                    to_one.send(()).await.expect("who asked is there");
+                    to_one.send(()).await.expect("the requester is alive");
                 }
             };
             zip(asks, answers).await;
@@ -794,7 +794,7 @@ mod tests {
     }
 
     #[test]
-    fn yielding_lets_the_rings_be_looked_at() {
+    fn yielding_lets_the_executor_poll_its_rings() {
         let handle = spawn("yields", None, Options::default(), || async {
             let done = Rc::new(Cell::new(false));
             let seen = Rc::clone(&done);
@@ -807,18 +807,18 @@ mod tests {
             }
         })
         .expect("starts");
-        handle.join().expect("ends well");
+        handle.join().expect("no panic");
     }
 
     #[test]
-    fn who_had_to_wait_is_told() {
+    fn waiting_reports_whether_the_future_was_pending() {
         spawn("waits", None, Options::default(), || async {
             assert_eq!(waiting(async { 7 }).await, (7, false));
             assert_eq!(waiting(yield_now()).await, ((), true));
         })
         .expect("starts")
         .join()
-        .expect("ends well");
+        .expect("no panic");
     }
 
     #[test]
@@ -829,6 +829,6 @@ mod tests {
         })
         .expect("starts")
         .join()
-        .expect("ends well");
+        .expect("no panic");
     }
 }

@@ -178,7 +178,7 @@ impl<D: Disk> Disk for FaultyDisk<D> {
                 let result = Err(self.fail(file, "sync", 0));
                 Completion { token, block: None, result, took: Took::default() }
             }
-            Operation::Read { .. } | Operation::Free { .. } => panic!("faults never hit this operation"),
+            Operation::Read { .. } | Operation::Free { .. } => panic!("faults are never injected into this operation"),
         };
         self.failed.push(failed);
         Ok(())

@@ -147,7 +147,7 @@ impl<T: Send> Sender<T> {
         poll_fn(|cx| {
             // Register for a wake-up and then retry, so that space freed in between is not missed.
             for last_try in [false, true] {
-                let Some(unsent) = message.take() else { panic!("a send was polled after its end") };
+                let Some(unsent) = message.take() else { panic!("a send was polled after completion") };
                 match self.try_send(unsent) {
                     Ok(()) => return Poll::Ready(Ok(())),
                     Err(TrySendError::Closed(unsent)) => return Poll::Ready(Err(SendError(unsent))),
@@ -457,13 +457,13 @@ mod tests {
     /// `send_without_waking` can fill the inbox while the receiver sleeps. A sender that then finds the inbox full must
     /// wake the receiver.
     #[test]
-    fn a_full_inbox_of_unannounced_messages_is_taken() {
+    fn a_sender_wakes_the_receiver_if_the_inbox_filled_up_without_a_wake() {
         let (sender, mut receiver) = channel(2);
         let (to_main, from_executor) = std::sync::mpsc::channel();
         let receiving = spawn("receives", None, Options::default(), move || async move {
             let mut taken = Vec::new();
             while receiver.recv_many(&mut taken, 8).await.is_ok() {
-                to_main.send(taken.len()).expect("somebody listens");
+                to_main.send(taken.len()).expect("the main thread is receiving");
             }
         })
         .expect("starts");
@@ -473,13 +473,13 @@ mod tests {
             }
             sender.send_without_waking(1).await.expect("room");
             sender.send_without_waking(2).await.expect("room");
-            sender.send(3).await.expect("taken in the end");
+            sender.send(3).await.expect("eventually accepted");
             sender.send_without_waking(4).await.expect("taken");
         })
         .expect("starts");
-        sending.join().expect("ends well");
-        receiving.join().expect("ends well");
-        assert_eq!(from_executor.iter().last(), Some(4), "all were taken");
+        sending.join().expect("no panic");
+        receiving.join().expect("no panic");
+        assert_eq!(from_executor.iter().last(), Some(4), "all messages were received");
     }
 
     #[test]
@@ -500,7 +500,7 @@ mod tests {
         })
         .expect("starts");
         for message in 0..MESSAGES {
-            sender.send_blocking(message).expect("the receiver lives");
+            sender.send_blocking(message).expect("the receiver is alive");
         }
         drop(sender);
         handle.join().expect("all arrived");
@@ -516,19 +516,19 @@ mod tests {
                 let mut batch = Vec::new();
                 while asked.recv_many(&mut batch, 8).await.is_ok() {
                     for question in batch.drain(..) {
-                        answer.send(question + 1).await.expect("the asker lives");
+                        answer.send(question + 1).await.expect("the requester is alive");
                     }
                 }
             });
             let mut batch = Vec::new();
             for number in 0..ROUNDS {
-                ask.send(number).await.expect("the answerer lives");
+                ask.send(number).await.expect("the responder is alive");
                 assert_eq!(answered.recv_many(&mut batch, 8).await, Ok(1));
                 assert_eq!(batch.pop(), Some(number + 1));
             }
         })
         .expect("starts");
-        handle.join().expect("ends well");
+        handle.join().expect("no panic");
     }
 
     #[test]
@@ -542,7 +542,7 @@ mod tests {
                 let (sender, done) = (sender.clone(), done.clone());
                 spawn_local(async move {
                     for message in 0..MESSAGES {
-                        sender.send((task, message)).await.expect("the receiver lives");
+                        sender.send((task, message)).await.expect("the receiver is alive");
                     }
                     drop(done);
                 });
@@ -564,7 +564,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_inbox_returns_the_message_and_a_closed_one_too() {
+    fn a_full_or_closed_inbox_returns_the_message() {
         let (sender, mut receiver) = channel(1);
         assert_eq!(sender.try_send(1), Ok(()));
         assert_eq!(sender.try_send(2), Err(TrySendError::Full(2)));
@@ -593,10 +593,10 @@ mod tests {
         assert_eq!(sender.try_send(3), Err(TrySendError::Closed(3)));
         let reads = spawn("reads", None, Options::default(), move || async move {
             let (mut receiver, mut out) = (receiver, Vec::new());
-            assert_eq!(receiver.recv_many(&mut out, 8).await, Ok(1), "what was sent before arrives");
+            assert_eq!(receiver.recv_many(&mut out, 8).await, Ok(1), "messages sent before the close arrive");
             assert_eq!(receiver.recv_many(&mut out, 8).await, Err(Closed));
         });
-        reads.expect("starts").join().expect("told the end");
+        reads.expect("starts").join().expect("the receiver sees the close");
     }
 
     #[test]
@@ -606,7 +606,7 @@ mod tests {
             assert_eq!(receiver.recv_many(&mut Vec::new(), 8).await, Err(Closed));
         });
         sender.close();
-        reads.expect("starts").join().expect("told the end");
+        reads.expect("starts").join().expect("the receiver sees the close");
     }
 
     #[test]
@@ -626,7 +626,7 @@ mod tests {
     }
 
     #[test]
-    fn an_attached_doorbell_rings_for_what_was_sent_before_and_after() {
+    fn a_doorbell_rings_for_messages_sent_before_and_after_it_is_attached() {
         let bell = Bell::for_ring().expect("an eventfd");
         let (sender, mut receiver) = channel(10);
         sender.try_send(1).expect("room");

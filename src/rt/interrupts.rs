@@ -123,18 +123,18 @@ NMI:          0          0  Non-maskable interrupts
     }
 
     #[test]
-    fn the_core_of_a_disk_with_one_queue() {
+    fn finds_the_interrupt_core_of_a_disk_with_one_queue() {
         let root = machine(1);
         assert_eq!(core(&root, (254, 0)), Some(1), "the disk");
-        assert_eq!(core(&root, (254, 1)), Some(1), "a part of it");
-        assert_eq!(core(&root, (253, 0)), Some(1), "what lies on that part alone");
+        assert_eq!(core(&root, (254, 1)), Some(1), "a partition");
+        assert_eq!(core(&root, (253, 0)), Some(1), "a mapped device on only that partition");
         assert_eq!(core(&root, (9, 0)), None, "no such device");
         fs::write(root.path().join("proc/irq/36/effective_affinity_list"), "0-1\n").unwrap();
-        assert_eq!(core(&root, (254, 0)), None, "not one core");
+        assert_eq!(core(&root, (254, 0)), None, "affinity to several cores");
     }
 
     #[test]
-    fn where_there_is_nothing_to_choose() {
+    fn no_core_is_chosen_for_several_queues_or_disks() {
         assert_eq!(core(&machine(2), (254, 0)), None, "a queue for each core");
         let root = machine(1);
         let other = root.path().join("sys/devices/virtual/block/dm-0/slaves/vdb1");
@@ -143,7 +143,7 @@ NMI:          0          0  Non-maskable interrupts
     }
 
     #[test]
-    fn the_busiest_interrupt() {
+    fn the_busiest_interrupt_is_chosen() {
         assert_eq!(busiest(COUNTS, &[35, 36]), Some(36));
         assert_eq!(busiest(COUNTS, &[35]), Some(35));
         assert_eq!(busiest(&COUNTS.replace("25168833", "0").replace('1', "0"), &[36]), None);
@@ -151,7 +151,7 @@ NMI:          0          0  Non-maskable interrupts
     }
 
     #[test]
-    fn this_machine_answers_for_folders_that_are_not_there_yet() {
+    fn a_missing_folder_uses_the_disk_of_its_existing_ancestor() {
         let cores = std::thread::available_parallelism().unwrap().get().max(4096);
         let here = core_of_disk(Path::new("."));
         assert!(here.is_none_or(|core| core < cores), "{here:?}");

@@ -158,14 +158,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_raised_to_the_hard_limit() {
+    fn the_open_file_limit_is_raised_to_the_hard_limit() {
         let limit = raise_open_files().expect("raised");
         assert_eq!(limit.soft, limit.hard);
         assert!(locked_memory().expect("known").soft > 0);
     }
 
     #[test]
-    fn short_turns_leave_policy_and_niceness_alone() {
+    fn short_time_slices_leave_policy_and_niceness_unchanged() {
         let of_this_thread = || {
             // SAFETY: as in `take_short_turns`.
             unsafe {
@@ -184,18 +184,18 @@ mod tests {
             assert!(before == 0 || slice == TURN_MIN.as_nanos() as u64, "{before} became {slice}");
         })
         .join()
-        .expect("ends well");
+        .expect("no panic");
     }
 
     #[test]
     fn a_thread_runs_on_its_core_or_not_at_all() {
         let core = cores().expect("known")[0];
         let seen = spawn_thread("pinned", Some(core), || cores().expect("known")).expect("starts").join();
-        assert_eq!(seen.expect("ends well"), [core]);
+        assert_eq!(seen.expect("no panic"), [core]);
         // A thread spawned by a pinned thread is not pinned.
         let free =
-            move || spawn_thread("free", None, || cores().expect("known")).expect("starts").join().expect("ends well");
-        let seen = spawn_thread("pinned", Some(core), free).expect("starts").join().expect("ends well");
+            move || spawn_thread("free", None, || cores().expect("known")).expect("starts").join().expect("no panic");
+        let seen = spawn_thread("pinned", Some(core), free).expect("starts").join().expect("no panic");
         assert_eq!(seen, cores().expect("known"));
         let error = spawn_thread("nowhere", Some(100_000), || ()).expect_err("no such core");
         assert!(error.to_string().contains("core 100000"), "{error}");

@@ -235,7 +235,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_is_opened_once() {
+    fn a_port_cannot_be_bound_twice() {
         let first = Listener::bind("127.0.0.1:0".parse().expect("an address"), 16).expect("a free port");
         let second = Listener::bind(first.local_addr(), 16).expect_err("taken");
         assert!(matches!(second, BindError::InUse { .. }), "{second}");
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_is_opened_beside_its_own_and_by_nobody_else() {
+    fn only_bind_beside_can_share_the_port_of_a_listener() {
         for (all, one) in [("0.0.0.0:0", "127.0.0.1"), ("[::]:0", "127.0.0.1")] {
             let Ok(all) = Listener::bind(all.parse().expect("an address"), 16) else {
                 // Skip the IPv6 case if this machine has no IPv6.
@@ -261,7 +261,7 @@ mod tests {
             let place = all.local_addr();
             drop(all);
             assert!(matches!(Listener::bind(place, 16), Err(BindError::InUse { .. })), "{place}");
-            beside.bind_beside(place, 16).expect("and back");
+            beside.bind_beside(place, 16).expect("the original address can be bound again");
         }
     }
 }

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn all_groups_of_version_2_count() {
+    fn cgroup_v2_limits_include_all_ancestor_groups() {
         let mounts = "29 23 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate\n";
         let found = files("0::/system.slice/zoo.service\n", mounts);
         let folders = ["/system.slice/zoo.service", "/system.slice", ""];
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_of_version_1_has_its_group_as_the_root_of_the_mount() {
+    fn a_cgroup_v1_container_has_its_group_at_the_mount_root() {
         let mounts = "40 31 0:31 /docker/abc /sys/fs/cgroup/cpu ro - cgroup cgroup rw,cpu\n\
                       41 31 0:32 /docker/abc /sys/fs/cgroup/my\\040memory ro master:9 - cgroup cgroup rw,memory\n\
                       42 31 0:33 / /sys/fs/cgroup/unified rw - cgroup2 cgroup2 rw\n";
@@ -207,9 +207,9 @@ mod tests {
     }
 
     #[test]
-    fn this_process_uses_less_than_it_may() {
-        let memory = Memory::find().expect("there is /proc");
-        let usage = memory.usage().expect("it has limits");
+    fn this_process_uses_less_memory_than_its_limit() {
+        let memory = Memory::find().expect("/proc is mounted");
+        let usage = memory.usage().expect("the process has a memory limit");
         assert!(usage.used > 0 && usage.left() > 0 && usage.most >= memory.most(), "{usage:?}");
     }
 }

@@ -136,7 +136,7 @@ mod tests {
     const PATIENCE: Duration = Duration::from_secs(10);
 
     #[test]
-    fn a_connection_from_start_to_end() {
+    fn the_poller_reports_connect_data_and_close() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("listens");
         let mut poller = Poller::new().expect("an epoll");
         let mut stream = connect(listener.local_addr().expect("known")).expect("begun");
@@ -146,7 +146,7 @@ mod tests {
         assert_eq!(poller.ready(0), Ready { token: 7, readable: false, writable: true, ended: false });
         assert!(stream.take_error().expect("asked").is_none());
 
-        assert_eq!(poller.wait(Duration::from_nanos(1)).expect("waits"), 0, "told of once");
+        assert_eq!(poller.wait(Duration::from_nanos(1)).expect("waits"), 0, "readiness is reported only once");
         other.write_all(b"hello").expect("written");
         assert_eq!(poller.wait(PATIENCE).expect("waits"), 1);
         assert!(poller.ready(0).readable && !poller.ready(0).ended);
@@ -158,11 +158,11 @@ mod tests {
         assert!(poller.ready(0).ended);
         assert_eq!(stream.read(&mut bytes).expect("read"), 0);
         drop(stream);
-        assert_eq!(poller.wait(Duration::ZERO).expect("waits"), 0, "gone when closed");
+        assert_eq!(poller.wait(Duration::ZERO).expect("waits"), 0, "a closed socket has no events");
     }
 
     #[test]
-    fn nobody_listens() {
+    fn connecting_to_a_closed_port_is_refused() {
         // Bind a free port and close it at once, to get an address without a listener.
         let address = TcpListener::bind("127.0.0.1:0").expect("listens").local_addr().expect("known");
         let refused = match connect(address) {
@@ -171,7 +171,7 @@ mod tests {
                 let mut poller = Poller::new().expect("an epoll");
                 poller.add(&stream, 0).expect("watched");
                 assert_eq!(poller.wait(PATIENCE).expect("waits"), 1);
-                stream.take_error().expect("asked").expect("it failed")
+                stream.take_error().expect("asked").expect("the connection failed")
             }
         };
         assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);

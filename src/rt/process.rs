@@ -19,11 +19,11 @@ pub fn random() -> u64 {
 /// # Panics
 /// If the kernel provides no randomness, which does not happen after boot.
 pub fn random_bytes<const N: usize>() -> [u8; N] {
-    const { assert!(N <= 256, "the kernel may give fewer at once") };
+    const { assert!(N <= 256, "getrandom may return fewer bytes above 256") };
     let mut bytes = [0; N];
     // SAFETY: the buffer is exclusively ours and `N` bytes long.
     let len = unsafe { libc::getrandom(bytes.as_mut_ptr().cast(), N, 0) };
-    assert_eq!(usize::try_from(len), Ok(N), "the kernel gives no randomness");
+    assert_eq!(usize::try_from(len), Ok(N), "getrandom failed");
     bytes
 }
 
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_knows_itself() {
+    fn process_information_is_available() {
         assert_ne!(random(), random());
         let used = cpu_time();
         while cpu_time() == used {}

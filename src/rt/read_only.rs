@@ -78,7 +78,7 @@ impl Disk for ReadOnlyFolder {
 
     fn open(&mut self, name: &str) -> Result<FileId, DiskError> {
         let file = File::open(self.folder.join(name)).map_err(|error| failed("open", name, 0, &error))?;
-        let id = FileId(u32::try_from(self.open.len()).expect("fewer files than numbers"));
+        let id = FileId(u32::try_from(self.open.len()).expect("the file id fits in u32"));
         self.open.push(Some((name.to_owned(), file)));
         Ok(id)
     }

@@ -134,7 +134,7 @@ mod tests {
     use crate::rt::executor::{Options, spawn};
 
     #[test]
-    fn names_and_addresses() {
+    fn resolves_host_names_and_literal_addresses() {
         let executor = spawn("resolver", None, Options::default(), || async {
             let resolver = Resolver::new();
             let loopback: SocketAddr = "127.0.0.1:7".parse().expect("an address");
@@ -145,12 +145,12 @@ mod tests {
             assert_eq!(resolver.resolve("fe80::1%lo", 7).await.expect("an address with its zone"), [scoped]);
             let (one, other) =
                 futures_lite::future::zip(resolver.resolve("localhost", 7), resolver.resolve("localhost", 8)).await;
-            assert!(one.expect("known everywhere").iter().all(|one| one.ip().is_loopback() && one.port() == 7));
+            assert!(one.expect("localhost resolves").iter().all(|one| one.ip().is_loopback() && one.port() == 7));
             assert!(other.expect("the same answer").iter().all(|other| other.port() == 8));
-            assert!(resolver.lookups.borrow().is_empty(), "an answer is not kept: addresses move");
+            assert!(resolver.lookups.borrow().is_empty(), "results are not cached: addresses can change");
             resolver.resolve("no such host.invalid", 7).await.expect_err("no such name");
         })
         .expect("starts");
-        executor.join().expect("ends well");
+        executor.join().expect("no panic");
     }
 }

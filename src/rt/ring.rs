@@ -553,7 +553,7 @@ impl Ring {
     unsafe fn push(&mut self, entry: &squeue::Entry) {
         // SAFETY: promised by the caller.
         let pushed = unsafe { self.ring.submission().push(entry) };
-        assert!(pushed.is_ok(), "the ring has {ENTRIES} entries, and all are taken");
+        assert!(pushed.is_ok(), "all {ENTRIES} ring entries are in use");
     }
 }
 
@@ -791,9 +791,9 @@ impl Drop for Ring {
 
 /// Asserts that a read or write is aligned and not empty, as `storage` guarantees. Returns its length.
 fn check_aligned(offset: u64, block: &BlockBuf) -> u32 {
-    assert!(offset.is_multiple_of(BLOCK_LEN as u64), "a write or read at offset {offset}");
-    assert!(!block.is_empty(), "a write or read of nothing");
-    u32::try_from(block.len()).expect("a write or read of less than 4 GiB")
+    assert!(offset.is_multiple_of(BLOCK_LEN as u64), "unaligned write or read at offset {offset}");
+    assert!(!block.is_empty(), "empty write or read");
+    u32::try_from(block.len()).expect("a write or read is shorter than 4 GiB")
 }
 
 /// Completes a read that has filled the first `filled` bytes of `buffer`. A read can be short even before the end of

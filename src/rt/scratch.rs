@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_once_in_order() {
+    fn written_data_is_read_once_in_order() {
         let folder = tempfile::tempdir().expect("a folder");
         let mut scratch = Scratch::new(folder.path()).expect("opened");
         scratch.write(b"one ").expect("written");
@@ -88,6 +88,6 @@ mod tests {
         scratch.write(b"two").expect("written");
         assert_eq!(scratch.read(100).expect("read"), b" two");
         assert!(scratch.read(100).expect("read").is_empty());
-        assert_eq!(folder.path().read_dir().expect("a folder").count(), 0, "it has no name");
+        assert_eq!(folder.path().read_dir().expect("a folder").count(), 0, "the file is unlinked");
     }
 }

@@ -93,7 +93,7 @@ mod tests {
     use crate::rt::barrier::answer_for_kernel;
 
     #[test]
-    fn the_words_say_what_to_allow() {
+    fn setup_errors_name_the_restriction_to_lift() {
         let error = UringError::from_setup(io::Error::from_raw_os_error(libc::EPERM)).to_string();
         assert!(error.contains("io_uring_setup") && error.contains("seccomp"), "{error}");
         let error = UringError::from_setup(io::Error::from_raw_os_error(libc::ENOMEM)).to_string();
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn where_io_uring_is_forbidden_everything_says_so_and_nothing_panics() {
+    fn ring_and_executor_report_forbidden_io_uring_without_panicking() {
         for errno in [libc::EPERM, libc::ENOSYS] {
             std::thread::spawn(move || {
                 // Imitate a container's seccomp profile.
@@ -115,7 +115,7 @@ mod tests {
                 }
             })
             .join()
-            .expect("refused in words");
+            .expect("an error instead of a panic");
         }
     }
 

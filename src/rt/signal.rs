@@ -44,7 +44,7 @@ pub fn watch(mut react: impl FnMut(Signal) + Send + 'static) -> io::Result<Watch
                 SIGTERM => react(Signal::Terminate),
                 SIGINT => react(Signal::Interrupt),
                 SIGHUP => react(Signal::HangUp),
-                other => panic!("signal {other} was not asked for"),
+                other => panic!("unexpected signal {other}"),
             }
         }
     })?;
@@ -69,10 +69,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn signals_become_calls() {
+    fn signals_invoke_the_callback() {
         let is_hang_up_ignored = is_ignored(SIGHUP).expect("it can be asked");
         let (sender, receiver) = mpsc::channel();
-        let watch = watch(move |signal| sender.send(signal).expect("the test listens")).expect("watches");
+        let watch = watch(move |signal| sender.send(signal).expect("the test is still receiving")).expect("watches");
         let all = [(SIGTERM, Signal::Terminate), (SIGINT, Signal::Interrupt), (SIGHUP, Signal::HangUp)];
         // Under nohup, SIGHUP is ignored and would not arrive.
         for (raw, signal) in all.into_iter().filter(|(raw, _)| *raw != SIGHUP || !is_hang_up_ignored) {

@@ -144,7 +144,7 @@ impl Stream {
     /// # Panics
     /// If another task is already writing, or if `bytes` is empty.
     pub async fn write(&self, bytes: &[u8]) -> io::Result<usize> {
-        assert!(!bytes.is_empty(), "a write of nothing");
+        assert!(!bytes.is_empty(), "empty write");
         let _one = Exclusive::claim(&self.writing, "two tasks write to one connection");
         poll_fn(|cx| Pin::new(&mut *self.stream.borrow_mut()).poll_write(cx, bytes)).await
     }
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn an_echo_of_more_than_the_buffers_hold() {
+    fn echoes_more_data_than_the_socket_buffers_hold() {
         const LEN: usize = 8 << 20;
         let listener = listen();
         let addr = listener.local_addr();
@@ -241,13 +241,13 @@ mod tests {
         let sent: Vec<u8> = (0..LEN).map(|at| (at % 251) as u8).collect();
         client.write_all(&sent).expect("written");
         let mut echoed = Vec::new();
-        client.read_to_end(&mut echoed).expect("the echo, then the end");
+        client.read_to_end(&mut echoed).expect("the echo, then EOF");
         assert!(echoed == sent);
-        server.join().expect("ends well");
+        server.join().expect("no panic");
     }
 
     #[test]
-    fn a_waiting_reader_hinders_no_writer_and_shutdown_wakes_it() {
+    fn a_waiting_reader_does_not_block_writes_and_shutdown_wakes_it() {
         let listener = listen();
         let addr = listener.local_addr();
         let server = spawn("halves", None, Options::default(), move || async move {
@@ -255,7 +255,7 @@ mod tests {
             let ended = Rc::new(Cell::new(false));
             let (reader, seen) = (Rc::clone(&stream), Rc::clone(&ended));
             spawn_local(async move {
-                assert_eq!(reader.read(&mut Vec::new()).await.expect("the end"), 0);
+                assert_eq!(reader.read(&mut Vec::new()).await.expect("EOF"), 0);
                 seen.set(true);
             });
             yield_now().await;
@@ -271,7 +271,7 @@ mod tests {
         let mut heard = String::new();
         client.read_to_string(&mut heard).expect("all of it");
         assert_eq!(heard, "hello there");
-        server.join().expect("ends well");
+        server.join().expect("no panic");
     }
 
     #[test]
@@ -287,12 +287,12 @@ mod tests {
             server.read(&mut heard).await.expect("heard");
             assert_eq!(heard, b"hello");
             drop((server, listener));
-            assert_eq!(client.read(&mut heard).await.expect("the end"), 0);
-            let refused = Stream::connect(addr, limit).await.expect_err("nobody listens");
+            assert_eq!(client.read(&mut heard).await.expect("EOF"), 0);
+            let refused = Stream::connect(addr, limit).await.expect_err("the port is closed");
             assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
         })
         .expect("starts");
-        server.join().expect("ends well");
+        server.join().expect("no panic");
     }
 
     #[test]
@@ -311,7 +311,7 @@ mod tests {
             assert_eq!(refused.kind(), io::ErrorKind::WouldBlock);
         })
         .expect("starts");
-        server.join().expect("ends well");
+        server.join().expect("no panic");
         drop(client);
     }
 }

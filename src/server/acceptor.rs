@@ -332,26 +332,26 @@ mod tests {
     /// Runs a test on an executor.
     fn on_executor<F: Future<Output = ()> + 'static>(name: &str, make: impl FnOnce() -> F + Send + 'static) {
         let executor = executor::spawn(name, None, executor::Options::default(), make);
-        executor.expect("starts").join().expect("ends well");
+        executor.expect("starts").join().expect("no panic");
     }
 
     #[test]
-    fn a_wrong_address_leaves_clients_where_they_are_served() {
+    fn a_failed_rebind_keeps_serving_on_the_old_address() {
         on_executor("port-wrong", || async {
             let mut entrance = Entrance::open("0.0.0.0:0", u64::MAX);
             for _ in 0..2 {
                 // This address is reserved for documentation, so no machine can listen on it.
-                let error = entrance.move_to("192.0.2.1").await.expect_err("not ours");
+                let error = entrance.move_to("192.0.2.1").await.expect_err("the address is not local");
                 assert!(error.contains("no such address on this machine"), "{error}");
                 assert!(entrance.serves([127, 0, 0, 1]).await);
             }
-            entrance.move_to("0.0.0.0").await.expect("still there");
+            entrance.move_to("0.0.0.0").await.expect("the old address is still bound");
             assert!(entrance.serves([127, 0, 0, 1]).await);
         });
     }
 
     #[test]
-    fn clients_leave_files_to_the_log() {
+    fn clients_are_rejected_to_reserve_file_descriptors_for_the_log() {
         on_executor("port-files", || async {
             for (files, is_let_in) in [(8, false), (u64::MAX, true)] {
                 let mut entrance = Entrance::open("127.0.0.1:0", files);
@@ -364,7 +364,7 @@ mod tests {
                         .expect("a connection");
                 } else {
                     let end = timeout(LIMIT, client.read(&mut Vec::new())).await.expect("in time");
-                    assert!(matches!(end, Ok(0) | Err(_)), "turned away");
+                    assert!(matches!(end, Ok(0) | Err(_)), "the connection is rejected");
                 }
                 assert_eq!(entrance.doorman.shared.rejected.load(Ordering::Relaxed), u64::from(!is_let_in));
             }
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_moves_between_one_address_and_all() {
+    fn a_port_rebinds_between_a_specific_and_the_wildcard_address() {
         on_executor("port-moves", || async {
             let mut entrance = Entrance::open("0.0.0.0:0", u64::MAX);
             for _ in 0..3 {
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_on_all_addresses_is_one_port() {
+    fn ipv4_and_ipv6_wildcard_addresses_count_as_the_same() {
         let address = |text: &str| text.parse().expect("an address");
         assert!(is_same(address("[::]:1"), address("0.0.0.0:1")));
         assert!(is_same(address("127.0.0.1:1"), address("127.0.0.1:1")));
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_has_its_limit() {
+    fn connections_are_limited_per_client_address_and_port() {
         let addresses = PerAddress::default();
         let address = "127.0.0.1".parse().expect("an address");
         assert!(addresses.enter(address, Door::Plain, 2) && addresses.enter(address, Door::Plain, 2));

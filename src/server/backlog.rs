@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_comes_in_order_whatever_waits_in_between() {
+    fn bytes_arrive_in_order_with_or_without_a_backlog_file() {
         let folder = tempfile::tempdir().expect("a folder");
         for (path, is_kept) in [(folder.path(), true), (Path::new("/nowhere"), false)] {
             let (pieces, mut inbox) = inbox::channel(2);
@@ -142,17 +142,17 @@ mod tests {
             let (mut all, mut some) = (Vec::new(), Vec::new());
             while inbox.recv_many_blocking(&mut some, 1, None).is_ok() {
                 for piece in some.drain(..) {
-                    let Piece::Bytes(bytes) = piece else { panic!("nobody has sent the end") };
+                    let Piece::Bytes(bytes) = piece else { panic!("unexpected end of stream") };
                     all.extend(bytes);
                 }
             }
-            sender.join().expect("ends well");
+            sender.join().expect("no panic");
             assert!(all == numbers(100, 64 << 10).flatten().collect::<Vec<_>>(), "kept: {is_kept}");
         }
     }
 
     #[test]
-    fn a_receiver_that_is_gone_ends_it() {
+    fn push_fails_after_the_receiver_is_dropped() {
         let (pieces, inbox) = inbox::channel(2);
         drop(inbox);
         let folder = tempfile::tempdir().expect("a folder");

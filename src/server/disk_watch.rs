@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_and_syncs_above_the_threshold_are_slow_and_told_once_in_a_while() {
+    fn writes_and_syncs_above_the_threshold_are_slow_and_logged_with_a_rate_limit() {
         let mut slow = SlowOperations::new(20 * MS);
         let took = |write: u64, sync: Option<u64>| Took {
             write: Some(Duration::from_micros(write)),
@@ -195,28 +195,28 @@ mod tests {
         for (took, is_slow) in cases {
             assert_eq!(slow.written(took, Zxid(1), now).is_some(), is_slow, "{took:?}");
         }
-        assert_eq!(slow.unsaid, 0, "the first is logged at once");
+        assert_eq!(slow.unsaid, 0, "the first slow operation is logged at once");
         for hangs_in_the_write in [took(50_000, Some(100)), took(50_000, None), took(11_000, Some(11_000))] {
             assert!(slow.written(hangs_in_the_write, Zxid(2), now).is_some());
         }
-        assert_eq!(slow.unsaid, 3, "those that follow within a second are counted");
+        assert_eq!(slow.unsaid, 3, "further slow operations within a second are only counted");
         slow.quiet_until = Instant::default();
         assert!(slow.written(took(0, Some(50_000)), Zxid(3), now).is_some());
-        assert_eq!(slow.unsaid, 0, "and told with the next");
+        assert_eq!(slow.unsaid, 0, "the next log message reports the suppressed count");
     }
 
     #[test]
-    fn an_operation_that_does_not_end_is_told_and_counted_once() {
+    fn a_hanging_operation_is_logged_and_counts_only_once() {
         let (disk, mut hangs) = (DiskWatch::default(), HangWatch::new(20 * MS));
         let begun = Instant(5_000_000);
-        assert!(!hangs.look(&disk, begun), "nothing is under way");
+        assert!(!hangs.look(&disk, begun), "no operation is in progress");
         disk.works_since(Some(begun));
         assert!(!hangs.look(&disk, begun + 20 * MS));
         assert!(hangs.look(&disk, begun + 21 * MS));
-        assert!(!hangs.look(&disk, begun + 60_000 * MS), "it is logged again, and not counted");
+        assert!(!hangs.look(&disk, begun + 60_000 * MS), "the hang is logged again, but not counted again");
         let ended = begun + 60_001 * MS;
-        assert!(!hangs.note_slow(begun..ended), "it was counted while it lasted");
-        assert!(hangs.note_slow(ended..ended + 30 * MS), "the next one was not");
+        assert!(!hangs.note_slow(begun..ended), "the hang was already counted");
+        assert!(hangs.note_slow(ended..ended + 30 * MS), "the next slow operation is counted");
     }
 
     /// One disk stall delays both a step of the log core and an earlier write that is still in flight. The stall must
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_write_counts_when_no_write_explains_it() {
+    fn a_slow_log_step_counts_unless_a_slow_write_explains_it() {
         let mut slow = SlowOperations::new(20 * MS);
         let lasting = |ms| Instant(1)..Instant(1) + ms * MS;
         slow.stepped(lasting(20));
@@ -248,6 +248,6 @@ mod tests {
         assert_eq!([slow.settled(now), slow.settled(now)], [Some(lasting(30)), None]);
         slow.stepped(lasting(30));
         assert!(slow.written(Took { write: Some(30 * MS), sync: None }, Zxid(1), now).is_some());
-        assert_eq!(slow.settled(now), None, "it was that write");
+        assert_eq!(slow.settled(now), None, "the slow write explains the slow step");
     }
 }

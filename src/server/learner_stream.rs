@@ -167,7 +167,7 @@ mod tests {
 
     /// Each stream takes one of the executor's 64 inboxes. Starting more streams than that used to abort the process.
     #[test]
-    fn only_so_many_are_made_at_a_time() {
+    fn the_number_of_concurrent_streams_is_limited() {
         let executor = spawn("learner-streams", None, executor::Options::default(), || async {
             let all = LearnerStreams::new(PathBuf::new());
             let mut waiting: Vec<Start> = (0..200).map(|_| all.log(LearnerRank::Voter, Zxid(1), Zxid(2))).collect();
@@ -188,13 +188,13 @@ mod tests {
             }
             streams.pop();
             start_all(&mut streams);
-            assert_eq!(streams.len(), STREAMS_MAX, "the next one's turn");
+            assert_eq!(streams.len(), STREAMS_MAX, "a waiting stream takes the free slot");
         });
-        executor.expect("starts").join().expect("ends well");
+        executor.expect("starts").join().expect("no panic");
     }
 
     #[test]
-    fn slow_strangers_and_observers_leave_room_for_voters() {
+    fn slow_non_members_and_observers_leave_streams_for_voters() {
         let executor = spawn("learner-ranks", None, executor::Options::default(), || async {
             let all = LearnerStreams::new(PathBuf::new());
             let mut streams = Vec::new();
@@ -205,6 +205,6 @@ mod tests {
                 assert_eq!(streams.len(), most, "{rank:?}");
             }
         });
-        executor.expect("starts").join().expect("ends well");
+        executor.expect("starts").join().expect("no panic");
     }
 }

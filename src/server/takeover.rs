@@ -158,7 +158,7 @@ pub fn install(options: &Options, apache: Standing, found: Found, epochs: Option
     let recovered = recovery::recover(disk, &how, &mut |_| {}).map_err(TakeoverError::Own)?;
     assert!(
         recovered.log.tail.end.zxid == Zxid::ZERO,
-        "our folder has data, and was to be replaced without being set aside"
+        "the data directory is not empty: it must be moved aside before the import"
     );
     let import = Import { found, epochs, apache };
     let log_ids = [process::random(), process::random()];

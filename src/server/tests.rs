@@ -33,7 +33,7 @@ use crate::wire::stat::Stat;
 const PATIENCE: Duration = Duration::from_secs(20);
 
 fn connect(server: &Server) -> TcpStream {
-    let (stream, _) = open_session(server, 30_000, SessionId::NONE, &[0; PASSWORD_LEN]).expect("it serves");
+    let (stream, _) = open_session(server, 30_000, SessionId::NONE, &[0; PASSWORD_LEN]).expect("the server is serving");
     stream
 }
 
@@ -93,7 +93,7 @@ fn header(frame: &[u8]) -> ReplyHeader {
 fn expect_end(mut stream: &TcpStream) {
     let mut rest = Vec::new();
     match stream.read_to_end(&mut rest) {
-        Ok(_) => assert!(rest.is_empty(), "{} bytes behind the last answer", rest.len()),
+        Ok(_) => assert!(rest.is_empty(), "{} bytes after the last response", rest.len()),
         Err(error) => assert_eq!(error.kind(), ErrorKind::ConnectionReset, "the server ends the connection"),
     }
 }
@@ -110,7 +110,7 @@ fn ask(server: &Server, word: &str) -> String {
 
 /// Clients that send the same command at once share one answer, and each receives all of it.
 #[test]
-fn everybody_gets_the_answer_to_a_word() {
+fn concurrent_clients_all_receive_the_four_letter_command_response() {
     let folder = tempfile::tempdir().expect("a folder");
     let server = Server::start(watched(folder.path())).expect("starts");
     let client = connect(&server);
@@ -165,7 +165,7 @@ fn members(folder: &std::path::Path) -> Vec<Options> {
 }
 
 #[test]
-fn a_member_without_a_leader_serves_nobody_and_says_so() {
+fn a_member_without_a_leader_rejects_clients_and_reports_not_serving() {
     let folder = tempfile::tempdir().expect("a folder");
     let server = Server::start(members(folder.path()).remove(0)).expect("starts");
     let not_serving = "This ZooKeeper instance is not currently serving requests";
@@ -198,7 +198,7 @@ fn a_member_without_a_leader_serves_nobody_and_says_so() {
 }
 
 #[test]
-fn the_server_ends_a_closed_session_and_answers_nothing_behind_it() {
+fn close_session_closes_the_connection_and_later_requests_are_ignored() {
     let folder = tempfile::tempdir().expect("a folder");
     let server = Server::start(Options::in_folder(folder.path())).expect("starts");
 
@@ -244,7 +244,7 @@ fn monitor(server: &Server) -> BTreeMap<String, f64> {
 }
 
 #[test]
-fn the_operator_is_told_how_long_everything_took() {
+fn mntr_reports_latencies_per_operation_and_stage() {
     const GETS: i32 = 40;
     const SETS: i32 = 10;
     let folder = tempfile::tempdir().expect("a folder");
@@ -271,7 +271,7 @@ fn the_operator_is_told_how_long_everything_took() {
         stream.write_all(&out).expect("sent");
         let answers = (0..GETS + SETS + 3).map(|_| receive(client));
         let errors: Vec<_> = answers.map(|answer| header(&answer).err).filter(|err| *err != ErrorCode::OK).collect();
-        assert_eq!(errors, [ErrorCode::NO_NODE], "what fails is counted, too");
+        assert_eq!(errors, [ErrorCode::NO_NODE], "failed requests are counted too");
     }
     let told = monitor(&server);
     let count = |name: &str| told.get(&format!("zk_{name}")).copied();
@@ -294,11 +294,11 @@ fn the_operator_is_told_how_long_everything_took() {
     ] {
         assert_eq!(count(name), Some(counted), "{name}");
     }
-    assert_eq!(count("op_delete_latency_cnt"), None, "nobody has deleted anything");
-    let syncs = count("stage_sync_cnt").expect("told");
+    assert_eq!(count("op_delete_latency_cnt"), None, "no delete request was sent");
+    let syncs = count("stage_sync_cnt").expect("reported");
     assert!((1.0..=writes).contains(&syncs), "{syncs} syncs for {writes} writes");
     assert_eq!(count("cnt_fsynctime"), Some(syncs));
-    assert!([0.0, syncs].contains(&count("stage_log_write_cnt").expect("told")), "a write for each, or one with it");
+    assert!([0.0, syncs].contains(&count("stage_log_write_cnt").expect("reported")), "0 or 1 write per sync");
     for name in told.keys().filter_map(|name| name.strip_suffix("_p50").filter(|name| !name.contains("log_write"))) {
         let [p50, p99, p999, max] = ["p50", "p99", "p999", "max"].map(|what| told[&format!("{name}_{what}")]);
         assert!(p50 <= p99 && p99 <= p999 && p999 <= max, "{name}: {p50} {p99} {p999} {max}");
@@ -306,7 +306,7 @@ fn the_operator_is_told_how_long_everything_took() {
     }
     // Apache's metrics and `srvr` use the same samples as the per-operation metrics, so their maxima must agree.
     let longest = |names: &[&str]| names.iter().filter_map(|name| count(name)).fold(0.0, f64::max);
-    let [reads_max, writes_max] = ["max_readlatency", "max_updatelatency"].map(|name| count(name).expect("told"));
+    let [reads_max, writes_max] = ["max_readlatency", "max_updatelatency"].map(|name| count(name).expect("reported"));
     let of_reads = longest(&["op_getData_latency_max", "op_exists_latency_max", "op_ping_latency_max"]);
     let of_writes = longest(&["op_setData_latency_max", "op_createSession_latency_max"]);
     assert_eq!((reads_max, writes_max), ((of_reads / 1000.0).floor(), (of_writes / 1000.0).floor()));
@@ -368,7 +368,7 @@ fn watched(folder: &std::path::Path) -> Options {
 /// With `queued_bytes_max` set to 0, only one request at a time may wait for the disk. So each write is logged in a
 /// batch of its own, and all writes are answered in order. Reads that need not wait for a write are still served.
 #[test]
-fn what_waits_for_the_disk_is_bounded_over_all_connections() {
+fn requests_waiting_for_the_disk_are_bounded_across_connections() {
     const CLIENTS: usize = 4;
     const REQUESTS: i32 = 60;
     let folder = tempfile::tempdir().expect("a folder");
@@ -417,7 +417,7 @@ fn what_waits_for_the_disk_is_bounded_over_all_connections() {
 
 /// A client may send far more requests than the kernel's buffers hold before it reads the first response.
 #[test]
-fn requests_are_read_while_answers_wait() {
+fn requests_are_read_while_responses_are_unsent() {
     const REQUESTS: i32 = 100_000;
     let folder = tempfile::tempdir().expect("a folder");
     let server = Server::start(watched(folder.path())).expect("starts");
@@ -433,7 +433,7 @@ fn requests_are_read_while_answers_wait() {
             }),
         }
     }
-    (&client).write_all(&out).expect("the server reads on");
+    (&client).write_all(&out).expect("the server keeps reading");
     for xid in 1..=REQUESTS {
         let header = header(&receive(&client));
         let expected = if xid % 3 == 0 { Xid::PING } else { Xid(xid) };
@@ -460,7 +460,7 @@ fn with_large_root(folder: &std::path::Path, data: usize) -> (Server, TcpStream,
 /// Clients that send requests but read no responses share one memory limit. The connection with the largest backlog is
 /// closed, and the others are served.
 #[test]
-fn answers_that_nobody_takes_are_bounded_over_all_connections() {
+fn unread_responses_are_bounded_across_connections() {
     const DATA: usize = 900_000;
     const GREEDY: usize = 3;
     const ASKED: i32 = 100;
@@ -475,7 +475,7 @@ fn answers_that_nobody_takes_are_bounded_over_all_connections() {
     }
     let begin = std::time::Instant::now();
     while monitored(&server, "zk_num_alive_connections") > 1 + GREEDY as u64 {
-        assert!(begin.elapsed() < PATIENCE, "nobody was closed");
+        assert!(begin.elapsed() < PATIENCE, "no connection was closed");
     }
     let mut out = Vec::new();
     put_get(&mut out, 2);
@@ -486,7 +486,7 @@ fn answers_that_nobody_takes_are_bounded_over_all_connections() {
         let ended = (&mut &**stream).take(u64::from(ASKED.unsigned_abs()) * DATA as u64).read_to_end(&mut taken);
         ended.is_err() || taken.len() < ASKED as usize * DATA
     });
-    assert!((1..GREEDY).contains(&closed.count()), "one or two of them, who then leave room for the third");
+    assert!((1..GREEDY).contains(&closed.count()), "one or two connections are closed, but not all three");
     server.stop();
 }
 
@@ -510,7 +510,7 @@ fn grow(client: &TcpStream, children: usize) {
 /// In a large tree, the shard looks up the znodes of many pipelined requests at once. Each request must still get the
 /// response that it would get alone. For example, a read directly after a write must return the written data.
 #[test]
-fn requests_that_are_looked_for_together_are_answered_one_by_one() {
+fn batched_lookups_do_not_change_the_responses_to_pipelined_requests() {
     let folder = tempfile::tempdir().expect("a folder");
     let server = Server::start(watched(folder.path())).expect("starts");
     let client = connect(&server);
@@ -548,7 +548,7 @@ fn requests_that_are_looked_for_together_are_answered_one_by_one() {
         let body = &frame[16..];
         match xid % 5 {
             1 => assert_eq!(&body[..7], b"\0\0\0\x03new", "{xid}"),
-            4 => assert_eq!(body, [0; 4], "{xid}: it has no children"),
+            4 => assert_eq!(body, [0; 4], "{xid}: the znode has no children"),
             _ => {}
         }
     }
@@ -561,7 +561,7 @@ const SLOWEST_TO_COUNT: usize = crate::tree::LARGE as usize - 1;
 
 /// One client pipelines many slow requests. The other clients of its shard are served between them.
 #[test]
-fn long_requests_of_one_client_let_the_others_in() {
+fn slow_requests_of_one_client_do_not_starve_other_clients() {
     const ASKED: i32 = 10_000;
     let folder = tempfile::tempdir().expect("a folder");
     let server = Server::start(watched(folder.path())).expect("starts");
@@ -572,13 +572,13 @@ fn long_requests_of_one_client_let_the_others_in() {
         put_request(&mut out, xid, OpCode::GET_ALL_CHILDREN_NUMBER, |out| out.put_ustring("/a"));
     });
     (&greedy).write_all(&out).expect("sent");
-    assert_eq!(header(&receive(&greedy)).xid, Xid(1), "its requests are under way");
+    assert_eq!(header(&receive(&greedy)).xid, Xid(1), "the slow requests are in progress");
     let mut out = Vec::new();
     put_get(&mut out, 100);
     (&other).write_all(&out).expect("sent");
     assert_eq!(header(&receive(&other)).xid, Xid(100));
     let answered = monitor(&server)["zk_op_getAllChildrenNumber_latency_cnt"];
-    assert!(answered < f64::from(ASKED), "the other was served behind all of them");
+    assert!(answered < f64::from(ASKED), "the other client was served only after all slow requests");
     (2..10).for_each(|xid| assert_eq!(header(&receive(&greedy)).xid, Xid(xid)));
     server.stop();
 }
@@ -587,7 +587,7 @@ fn long_requests_of_one_client_let_the_others_in() {
 /// all of these reads in one go, because that would starve other clients. Each read must see the writes that its client
 /// sent before it, but none that the client sent after it.
 #[test]
-fn long_requests_behind_writes_have_their_turn_and_their_order() {
+fn slow_reads_queued_after_writes_are_all_answered_in_order() {
     const ROUNDS: i32 = 50;
     let folder = tempfile::tempdir().expect("a folder");
     let server = Server::start(watched(folder.path())).expect("starts");
@@ -614,7 +614,7 @@ fn long_requests_behind_writes_have_their_turn_and_their_order() {
         let read = receive(&clients[0]);
         let (found, due) = (String::from_utf8_lossy(&read), format!("round {round}"));
         // Check that no digit follows: "round 1" must not match "round 10".
-        let at = found.find(&due).unwrap_or_else(|| panic!("not {due}: {found:?}"));
+        let at = found.find(&due).unwrap_or_else(|| panic!("expected {due}, found {found:?}"));
         assert!(!read[at + due.len()].is_ascii_digit() && header(&read).xid == Xid(round), "{found:?}");
     }
     for client in &clients[1..] {
@@ -629,7 +629,7 @@ fn long_requests_behind_writes_have_their_turn_and_their_order() {
 
 /// While one client sends without pause, the shard still reads from its other clients.
 #[test]
-fn a_client_that_never_stops_sending_lets_the_others_in() {
+fn a_client_that_never_stops_sending_does_not_starve_other_clients() {
     let folder = tempfile::tempdir().expect("a folder");
     let server = Server::start(watched(folder.path())).expect("starts");
     let [other, greedy] = [connect(&server), connect(&server)];
@@ -645,15 +645,15 @@ fn a_client_that_never_stops_sending_lets_the_others_in() {
         (&other).write_all(&out).expect("sent");
         assert_eq!(header(&receive(&other)).xid, Xid(xid));
     }
-    assert!(!flooding.is_finished(), "it was closed");
+    assert!(!flooding.is_finished(), "the flooding connection was closed");
     server.stop();
-    flooding.join().expect("it ends with the server");
+    flooding.join().expect("the flooding thread ends when the server stops");
 }
 
 /// Many clients pipeline reads that wait for the same write, and then never read their responses. When the write
 /// completes, the server must not answer all of these reads. It must stop at the limit on unsent responses.
 #[test]
-fn answers_behind_writes_are_made_as_they_are_taken() {
+fn reads_queued_after_a_write_respect_the_limit_on_unsent_responses() {
     const DATA: usize = 1_000_000;
     const GREEDY: usize = 16;
     const READS: i32 = 200;
@@ -673,17 +673,17 @@ fn answers_behind_writes_are_made_as_they_are_taken() {
     let asked = GREEDY as u64 * u64::from(READS.unsigned_abs());
     let begin = std::time::Instant::now();
     while made() < GREEDY as u64 {
-        assert!(begin.elapsed() < PATIENCE, "they are not answered");
+        assert!(begin.elapsed() < PATIENCE, "the reads were not answered in time");
     }
     // Ask repeatedly: each `mntr` gives the shard a turn in which it could wrongly produce more responses.
-    let most = (0..200).map(|_| made()).max().expect("some looks");
-    assert!(most < asked / 2, "{most} of {asked} answers were made for clients that take none");
+    let most = (0..200).map(|_| made()).max().expect("at least one sample");
+    assert!(most < asked / 2, "{most} of {asked} responses were built for clients that do not read");
     server.stop();
 }
 
 /// One client completes a write and tells another. The second client sees the write, even on another shard.
 #[test]
-fn what_one_shard_has_shown_every_shard_has() {
+fn an_acknowledged_write_is_visible_on_every_shard() {
     const SHARDS: usize = 4;
     const ROUNDS: i32 = 500;
     let folder = tempfile::tempdir().expect("a folder");
@@ -743,7 +743,7 @@ fn a_connection_whose_client_has_moved_is_closed() {
         (&old).read(&mut [0]).is_err_and(|error| matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted))
     };
     while is_open() {
-        assert!(clock::now() < patient_until, "it stays");
+        assert!(clock::now() < patient_until, "the old connection was not closed");
         for mut stream in [&new, &neighbour] {
             let mut out = Vec::new();
             put_request(&mut out, Xid::PING.0, OpCode::PING, |_| ());
@@ -758,9 +758,9 @@ fn a_connection_whose_client_has_moved_is_closed() {
 
 /// The status of a leader before its first transaction matches Apache's.
 #[test]
-fn a_new_leader_stands_at_the_start_of_its_epoch() {
+fn a_new_leader_reports_the_first_zxid_of_its_epoch() {
     let ensemble = Ensemble::builder(3).temporary().start().expect("starts");
-    let leader = ensemble.leader(PATIENCE).expect("one is elected");
+    let leader = ensemble.leader(PATIENCE).expect("a leader is elected");
     let mut stream = TcpStream::connect(ensemble.member(leader).address()).expect("connects");
     stream.set_read_timeout(Some(PATIENCE)).expect("a live socket");
     stream.write_all(b"srvr").expect("sent");
@@ -777,7 +777,7 @@ fn a_new_leader_stands_at_the_start_of_its_epoch() {
 
 /// A panic in one component stops the server but not the process. No client is left waiting for a response.
 #[test]
-fn a_part_that_panics_ends_the_server() {
+fn a_panic_in_a_component_stops_the_server() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut options = Options::in_folder(folder.path());
     // The 20th disk write or sync panics, either while the log is prepared or during a client's request.
@@ -798,14 +798,14 @@ fn a_part_that_panics_ends_the_server() {
         put_frame(&mut out, |out| request.encode(out));
         stream.set_read_timeout(Some(PATIENCE)).expect("a live socket");
         let answered = stream.write_all(&out).and_then(|()| stream.read(&mut [0; 64]));
-        assert!(!answered.is_err_and(|error| error.kind() == ErrorKind::WouldBlock), "left waiting");
+        assert!(!answered.is_err_and(|error| error.kind() == ErrorKind::WouldBlock), "the client timed out");
     };
     let patient_until = clock::now() + PATIENCE;
     while !server.has_ended() {
-        assert!(clock::now() < patient_until, "nobody has noticed");
+        assert!(clock::now() < patient_until, "the server did not stop after the panic");
         ask();
     }
     ask();
-    let failed = server.wait().expect_err("it did not end because it was told to");
+    let failed = server.wait().expect_err("the server reports a failure, not a clean shutdown");
     assert!(matches!(&failed, ServerFailed::Panicked(part) if part == "zoo-log"), "{failed}");
 }

@@ -41,7 +41,7 @@ impl Journal {
     /// Drops the entries up to and including `zxid`.
     pub(super) fn forget_through(&mut self, zxid: Zxid) {
         while self.entries.front().is_some_and(|entry| entry.zxid <= zxid) {
-            let entry = self.entries.pop_front().expect("there is a front");
+            let entry = self.entries.pop_front().expect("the journal is not empty");
             self.forgotten = entry.zxid;
         }
     }

@@ -227,7 +227,7 @@ impl Sessions {
     pub fn create(&mut self, zxid: Zxid, id: SessionId, timeout_ms: i32, owner: Option<Owner>, now: Instant) -> bool {
         self.journal(zxid, id);
         let is_new = self.add(id, timeout_ms, owner, now);
-        let session = self.by_id.get_mut(&id).expect("it was added just now");
+        let session = self.by_id.get_mut(&id).expect("the session was just added");
         session.timeout_ms = timeout_ms;
         session.closing |= timeout_ms == ENDING_MS;
         if self.duty == Duty::Learner {

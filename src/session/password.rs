@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_name_the_generation_of_the_key() {
+    fn session_ids_encode_the_key_generation() {
         let first = first_id(ServerId(0xFE), WallTime(1_798_000_000_000));
         let mut ids = KeyedIds::new(first);
         for generation in 0..GENERATIONS {
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_right_password_is_right() {
+    fn only_the_exact_password_is_accepted() {
         let id = SessionId(0x0100_0123_4567_0000);
         let mut given = password(id);
         assert!(check_password(id, &given));
@@ -214,6 +214,6 @@ mod tests {
         assert!(!check_password(id, &[]));
         given[15] ^= 1;
         assert!(!check_password(id, &given));
-        assert!(!check_password(SessionId::NONE, &password(SessionId::NONE)), "no session has no password");
+        assert!(!check_password(SessionId::NONE, &password(SessionId::NONE)), "session id 0 has no valid password");
     }
 }

@@ -35,7 +35,7 @@ fn ids_are_never_given_twice() {
     let mut sessions = Sessions::new(TICK_MS, SessionId(-1));
     sessions.add(SessionId(1), 4000, None, at_ms(0));
     assert_eq!(sessions.take_id(), SessionId(-1));
-    assert_eq!(sessions.take_id(), SessionId(2), "0 is no id and 1 is taken");
+    assert_eq!(sessions.take_id(), SessionId(2), "0 is not a valid id and 1 is taken");
     let mut sessions = Sessions::new(TICK_MS, SessionId(i64::MAX));
     assert_eq!(sessions.take_id(), SessionId(i64::MAX));
     assert_eq!(sessions.take_id(), SessionId(i64::MIN + 1));
@@ -47,14 +47,14 @@ fn session_timeout_is_clamped() {
     assert_eq!(negotiate(1, 4000, 40_000), 4000);
     assert_eq!(negotiate(-5, 4000, 40_000), 4000);
     assert_eq!(negotiate(i32::MAX, 4000, 40_000), 40_000);
-    assert_eq!(negotiate(10_000, 40_000, 4000), 4000, "with crossed bounds the maximum wins");
+    assert_eq!(negotiate(10_000, 40_000, 4000), 4000, "the maximum wins if it is below the minimum");
 }
 
 #[test]
 fn expiry_queue_round_to_next_interval() {
     let mut sessions = sessions();
     sessions.add(A, 4000, Some(ONE), at_ms(0));
-    assert_eq!(sessions.next_expiry(), Some(at_ms(6000)), "4000 ms fall on an end and go to the next");
+    assert_eq!(sessions.next_expiry(), Some(at_ms(6000)), "a deadline on a tick rounds up to the next tick");
     sessions.add(B, 3999, Some(ONE), at_ms(0));
     assert_eq!(sessions.next_expiry(), Some(at_ms(4000)));
     assert_eq!(sessions.expire(at_ms(3999)), []);
@@ -62,18 +62,18 @@ fn expiry_queue_round_to_next_interval() {
     assert_eq!(sessions.expire(at_ms(5999)), []);
     assert_eq!(sessions.expire(at_ms(6000)), [A]);
     assert_eq!(sessions.next_expiry(), None);
-    assert!(!sessions.is_live(A), "expired is closing");
-    assert_eq!(sessions.len(), 2, "until the close has been applied");
+    assert!(!sessions.is_live(A), "an expired session is closing");
+    assert_eq!(sessions.len(), 2, "sessions stay until their close is applied");
 }
 
 #[test]
-fn a_touch_postpones_and_late_touches_never_shorten() {
+fn a_touch_postpones_expiry_and_a_stale_touch_never_advances_it() {
     let mut sessions = sessions();
     sessions.add(A, 4000, Some(ONE), at_ms(0));
     assert!(sessions.touch(A, at_ms(3000)));
-    assert!(sessions.touch(A, at_ms(1000)), "an older one that comes later");
-    assert_eq!(sessions.next_expiry(), Some(at_ms(6000)), "it looks there once more ...");
-    assert_eq!(sessions.expire(at_ms(6000)), [], "... and files it anew");
+    assert!(sessions.touch(A, at_ms(1000)), "a stale touch is accepted");
+    assert_eq!(sessions.next_expiry(), Some(at_ms(6000)), "the old queue entry remains");
+    assert_eq!(sessions.expire(at_ms(6000)), [], "the touched session is requeued, not expired");
     assert_eq!(sessions.next_expiry(), Some(at_ms(8000)));
     assert_eq!(sessions.expire(at_ms(8000)), [A]);
     assert!(!sessions.touch(A, at_ms(8000)), "closing");
@@ -86,7 +86,7 @@ fn revalidate_session_takes_the_new_timeout_for_touches_only() {
     sessions.add(A, 30_000, Some(ONE), at_ms(0));
     assert_eq!(sessions.reopen(A, 4000, TWO, at_ms(1000)), Ok(Some(ONE)));
     assert_eq!(sessions.owner(A), Some(TWO));
-    assert_eq!(sessions.timeout_ms(A), Some(30_000), "what the log says of it does not change");
+    assert_eq!(sessions.timeout_ms(A), Some(30_000), "the logged timeout does not change");
     assert_eq!(sessions.next_expiry(), Some(at_ms(6000)), "a shorter timeout counts at once");
     assert!(sessions.touch(A, at_ms(4000)));
     assert_eq!(sessions.expire(at_ms(6000)), []);
@@ -99,7 +99,7 @@ fn revalidate_session_takes_the_new_timeout_for_touches_only() {
 }
 
 #[test]
-fn reopening_on_the_same_connection_moves_nobody() {
+fn reopening_on_the_same_connection_does_not_move_the_session() {
     let mut sessions = sessions();
     sessions.add(A, 4000, Some(ONE), at_ms(0));
     assert_eq!(sessions.reopen(A, 4000, ONE, at_ms(0)), Ok(None));
@@ -110,7 +110,7 @@ fn check_session() {
     let mut sessions = sessions();
     assert_eq!(sessions.check(A, ONE), Err(SessionError::Unknown));
     sessions.add(A, 4000, None, at_ms(0));
-    assert_eq!(sessions.check(A, ONE), Ok(()), "the first to ask owns it");
+    assert_eq!(sessions.check(A, ONE), Ok(()), "the first caller becomes the owner");
     assert_eq!(sessions.check(A, TWO), Err(SessionError::Moved));
     assert_eq!(sessions.set_owner(A, TWO), Ok(()));
     assert_eq!(sessions.check(A, TWO), Ok(()));
@@ -128,7 +128,7 @@ fn a_removed_session_leaves_no_trace_for_its_successor() {
     sessions.add(A, 4000, None, at_ms(0));
     sessions.remove(A);
     sessions.add(A, 40_000, None, at_ms(0));
-    assert_eq!(sessions.expire(at_ms(6000)), [], "the entry of the first must not expire the second");
+    assert_eq!(sessions.expire(at_ms(6000)), [], "a stale queue entry must not expire the new session");
     assert_eq!(sessions.expire(at_ms(42_000)), [A]);
 }
 
@@ -201,30 +201,30 @@ fn expiry_agrees_with_a_plain_model() {
 }
 
 #[test]
-fn leader_session_tracker_begins_with_whole_timeouts() {
+fn leader_session_tracker_begins_with_full_timeouts() {
     let mut sessions = sessions();
     sessions.add(A, 4000, Some(ONE), at_ms(0));
-    sessions.reopen(A, 20_000, TWO, at_ms(0)).expect("it is live");
+    sessions.reopen(A, 20_000, TWO, at_ms(0)).expect("the session is live");
     sessions.set_closing(A);
     sessions.learn();
     assert_eq!((sessions.duty(), sessions.next_expiry()), (Duty::Learner, None));
-    assert!(sessions.is_live(A), "its end was never committed");
+    assert!(sessions.is_live(A), "the session's close was never committed");
     assert_eq!(sessions.owner(A), None);
     assert_eq!(sessions.reopen(A, 1000, ONE, at_ms(0)), Ok(None));
-    assert_eq!(sessions.next_expiry(), None, "an earlier expiry files nobody on a learner");
+    assert_eq!(sessions.next_expiry(), None, "a learner does not schedule expiry");
     sessions.lead(at_ms(100_000));
     assert_eq!(sessions.next_expiry(), Some(at_ms(106_000)), "the timeout that it was created with");
     assert_eq!(sessions.expire(at_ms(106_000)), [A]);
 }
 
 #[test]
-fn the_journal_undoes_what_is_behind_a_zxid() {
+fn the_journal_undoes_changes_after_a_zxid() {
     let mut sessions = sessions();
     sessions.add(A, 4000, None, at_ms(0));
     sessions.lead(at_ms(0));
     assert!(sessions.create(Zxid(1), B, 5000, Some(ONE), at_ms(0)));
     assert_eq!(sessions.close(Zxid(2), A), None);
-    assert!(!sessions.create(Zxid(3), B, 6000, None, at_ms(0)), "it is there, and has another timeout now");
+    assert!(!sessions.create(Zxid(3), B, 6000, None, at_ms(0)), "the session exists and gets a new timeout");
     assert_eq!(sessions.close(Zxid(4), B), Some(ONE));
     assert_eq!(sessions.close(Zxid(5), B), None, "gone already");
     let at = |sessions: &Sessions, zxid| {
@@ -246,7 +246,7 @@ fn the_journal_undoes_what_is_behind_a_zxid() {
 
 #[test]
 #[should_panic(expected = "are committed and cannot be undone")]
-fn what_is_committed_is_not_undone() {
+fn undoing_a_committed_change_panics() {
     let mut sessions = sessions();
     sessions.lead(at_ms(0));
     sessions.create(Zxid(7), A, 4000, None, at_ms(0));

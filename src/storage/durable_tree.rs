@@ -432,11 +432,11 @@ mod tests {
             time += 1;
             WallTime(time)
         };
-        DurableTree::over(Box::new(disk.clone()), options(), Box::new(clock)).expect("a sound folder")
+        DurableTree::over(Box::new(disk.clone()), options(), Box::new(clock)).expect("a valid directory")
     }
 
     #[test]
-    fn everything_is_there_after_any_number_of_openings() {
+    fn data_survives_repeated_restarts_and_crashes() {
         let mut disk = SimDisk::new(5);
         let mut version = 1;
         open(&disk).create("/a", b"0", version).expect("a new znode");
@@ -445,7 +445,7 @@ mod tests {
             for step in 0..9 {
                 version += 1;
                 let data = format!("{round}.{step}");
-                storage.set("/a", data.as_bytes(), version).expect("the successor");
+                storage.set("/a", data.as_bytes(), version).expect("the next version");
                 storage.create(&format!("/a/{round}-{step}"), b"child", 0).expect("a new child");
             }
             storage.delete(&format!("/a/{round}-0")).expect("no children");
@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn invalid_operations_are_rejected() {
         let mut storage = open(&SimDisk::new(1));
         storage.create("/a", b"", 0).expect("a new znode");
         storage.create("/a/b", b"", 3).expect("a new znode");
@@ -482,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_device_refuses_writes_and_goes_on_when_there_is_room() {
+    fn a_full_disk_rejects_writes_until_space_is_available() {
         let disk = SimDisk::new(1);
         disk.set_capacity(Some(200 << 10));
         let mut storage = open(&disk);
@@ -495,16 +495,16 @@ mod tests {
         };
         assert_eq!(refused, OperationError::Full);
         assert!(created > 5);
-        assert!(storage.get("/n0").is_ok(), "reads go on");
+        assert!(storage.get("/n0").is_ok(), "reads still succeed");
         disk.set_capacity(None);
-        storage.create("/more", &[1; 3000], 0).expect("there is room again");
+        storage.create("/more", &[1; 3000], 0).expect("disk space is available again");
         drop(storage);
         let storage = open(&disk.crash_image(3));
         assert_eq!(storage.children("/").expect("the root").len(), created + 2);
     }
 
     #[test]
-    fn a_failed_disk_ends_it() {
+    fn all_operations_fail_after_a_disk_failure() {
         let disk = SimDisk::new(1);
         let mut storage = open(&disk);
         storage.create("/a", b"", 0).expect("a new znode");

@@ -430,59 +430,59 @@ mod tests {
 
     /// ZOOKEEPER-2325: a server must remember that its disk was lost, even if it crashes while recording that.
     #[test]
-    fn a_mark_survives_a_cut_at_every_step_and_leaves_the_format_when_it_goes() {
+    fn the_in_doubt_mark_survives_power_failures_and_clearing_it_restores_the_old_format() {
         let mark = |disk: &mut SimDisk, in_doubt| {
             super::save(disk, EpochChange { in_doubt: Some(in_doubt), ..EpochChange::default() })
         };
         let mut plain = SimDisk::new(1);
-        save(&mut plain, Some(Epoch(3)), Some(Epoch(2))).expect("room");
+        save(&mut plain, Some(Epoch(3)), Some(Epoch(2))).expect("disk space");
         let mut marked = plain.crash_image(0);
-        mark(&mut marked, true).expect("room");
+        mark(&mut marked, true).expect("disk space");
         assert_eq!(get_u32(&marked.files()[COPY_NAMES[0]], 8), VERSION_WITH_MARKS);
-        save(&mut marked, Some(Epoch(4)), None).expect("room");
-        let found = read(&mut marked.crash_image(0), Zxid::ZERO).expect("sound").epochs;
+        save(&mut marked, Some(Epoch(4)), None).expect("disk space");
+        let found = read(&mut marked.crash_image(0), Zxid::ZERO).expect("valid").epochs;
         assert_eq!(found, Epochs { in_doubt: true, ..epochs(4, 2) }, "other changes leave the mark");
         for (start, goal) in [(&mut SimDisk::new(1), true), (&mut plain, true), (&mut marked, false)] {
             for step in 0..12 {
                 for seed in 0..8 {
                     let mut cut = start.crash_image(0);
-                    let before = read(&mut cut, Zxid::ZERO).expect("sound").epochs;
+                    let before = read(&mut cut, Zxid::ZERO).expect("valid").epochs;
                     cut.cut_power_after(step);
                     let is_told = mark(&mut cut, goal).is_ok();
-                    let found = read(&mut cut.crash_image(seed), Zxid::ZERO).expect("sound").epochs;
+                    let found = read(&mut cut.crash_image(seed), Zxid::ZERO).expect("valid").epochs;
                     assert_eq!((found.accepted, found.current), (before.accepted, before.current));
                     assert!(!is_told || found.in_doubt == goal, "step {step}, seed {seed}");
                 }
             }
         }
-        mark(&mut marked, false).expect("room");
-        assert_eq!(get_u32(&marked.files()[COPY_NAMES[0]], 8), VERSION, "the release before reads it");
+        mark(&mut marked, false).expect("disk space");
+        assert_eq!(get_u32(&marked.files()[COPY_NAMES[0]], 8), VERSION, "the previous release can read it");
     }
 
     /// Simulator seed 10014: a server followed a leader in an epoch that the next power failure rolled back.
     #[test]
-    fn what_a_full_disk_has_refused_half_way_is_believed_only_if_it_is_durable() {
+    fn an_epoch_partly_saved_on_a_full_disk_is_trusted_only_once_durable() {
         let mut half_way = 0;
         for seed in 0..32 {
             let mut disk = SimDisk::new(seed);
-            save(&mut disk, Some(Epoch(3)), Some(Epoch(2))).expect("room");
+            save(&mut disk, Some(Epoch(3)), Some(Epoch(2))).expect("disk space");
             disk.set_copies_on_write(true);
             disk.set_capacity(Some(0));
-            save(&mut disk, Some(Epoch(4)), None).expect_err("no room");
-            let believed = read(&mut disk, Zxid::ZERO).expect("sound").epochs;
+            save(&mut disk, Some(Epoch(4)), None).expect_err("the disk is full");
+            let believed = read(&mut disk, Zxid::ZERO).expect("valid").epochs;
             half_way += u32::from(believed == epochs(4, 2));
             sync(&mut disk).expect("nothing is written");
-            assert_eq!(read(&mut disk.crash_image(seed), Zxid::ZERO).expect("sound").epochs, believed);
+            assert_eq!(read(&mut disk.crash_image(seed), Zxid::ZERO).expect("valid").epochs, believed);
         }
         assert!(half_way > 0, "no write was refused half way");
     }
 
     #[test]
-    fn the_history_is_the_old_one_or_the_new_one_after_a_cut_and_its_damage_does_no_harm() {
+    fn the_history_id_is_saved_atomically_and_its_corruption_is_harmless() {
         let change = |id| EpochChange { history: Some(HistoryId(id)), ..EpochChange::default() };
         let mut disk = SimDisk::new(1);
-        super::save(&mut disk, change(7)).expect("room");
-        let history = |disk: &mut SimDisk| read(disk, Zxid::ZERO).expect("sound").epochs.history.0;
+        super::save(&mut disk, change(7)).expect("disk space");
+        let history = |disk: &mut SimDisk| read(disk, Zxid::ZERO).expect("valid").epochs.history.0;
         for step in 0..12 {
             for seed in 0..8 {
                 let mut cut = disk.crash_image(0);
@@ -497,9 +497,9 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_of_a_later_release_is_not_passed_over() {
+    fn an_unknown_mark_from_a_later_release_is_an_error() {
         let mut disk = SimDisk::new(1);
-        super::save(&mut disk, EpochChange { in_doubt: Some(true), ..EpochChange::default() }).expect("room");
+        super::save(&mut disk, EpochChange { in_doubt: Some(true), ..EpochChange::default() }).expect("disk space");
         for name in COPY_NAMES {
             disk.damage(name, |bytes| {
                 put_u32(bytes, MARKS, 2);
@@ -511,25 +511,25 @@ mod tests {
     }
 
     #[test]
-    fn without_files_the_history_tells() {
+    fn missing_epoch_files_default_to_the_epoch_of_the_last_zxid() {
         assert_eq!(said(&[], 4), Ok((4, 4)));
         assert_eq!(said(&[(ACCEPTED_NAME, "6")], 4), Ok((6, 4)));
         assert_eq!(said(&[(CURRENT_NAME, "4")], 4), Ok((4, 4)));
-        assert_eq!(said(&[(ACCEPTED_NAME, "6\n"), (CURRENT_NAME, "5\r\n")], 4), Ok((6, 5)), "as an editor leaves them");
+        assert_eq!(said(&[(ACCEPTED_NAME, "6\n"), (CURRENT_NAME, "5\r\n")], 4), Ok((6, 5)), "trailing newlines");
     }
 
     /// ZOOKEEPER-2307, ZOOKEEPER-4269, ZOOKEEPER-2354: after a power failure during a save, the server starts with the
     /// old or the new epoch.
     #[test]
-    fn a_cut_at_every_step_of_a_save_leaves_one_or_the_other() {
+    fn a_power_failure_during_a_save_leaves_the_old_or_the_new_epochs() {
         let texts = [(ACCEPTED_NAME, "3"), (CURRENT_NAME, "2")];
         let mut saved = SimDisk::new(1);
-        save(&mut saved, Some(Epoch(3)), Some(Epoch(2))).expect("room");
+        save(&mut saved, Some(Epoch(3)), Some(Epoch(2))).expect("disk space");
         for (start, what) in [(disk(&texts), "from Apache's text"), (saved, "over a saved one")] {
             let steps = {
                 let mut whole = start.crash_image(0);
                 let before = whole.operations();
-                save(&mut whole, Some(Epoch(5)), Some(Epoch(4))).expect("room");
+                save(&mut whole, Some(Epoch(5)), Some(Epoch(4))).expect("disk space");
                 whole.operations() - before
             };
             let mut seen = [false; 2];
@@ -538,7 +538,7 @@ mod tests {
                     let mut cut = start.crash_image(0);
                     cut.cut_power_after(step);
                     let is_told = save(&mut cut, Some(Epoch(5)), Some(Epoch(4))).is_ok();
-                    let found = read(&mut cut.crash_image(seed), Zxid::ZERO).expect("sound").epochs;
+                    let found = read(&mut cut.crash_image(seed), Zxid::ZERO).expect("valid").epochs;
                     let wanted = if is_told { &[epochs(5, 4)][..] } else { &[epochs(3, 2), epochs(5, 4)][..] };
                     assert!(wanted.contains(&found), "{what}, step {step} of {steps}, seed {seed}: {found:?}");
                     seen[usize::from(found == epochs(5, 4))] = true;
@@ -549,10 +549,10 @@ mod tests {
     }
 
     #[test]
-    fn one_damaged_file_is_made_good_and_two_are_believed_in_nothing() {
+    fn one_corrupted_copy_is_repaired_and_two_are_an_error() {
         for damage in 0..4 {
             let mut disk = SimDisk::new(1);
-            save(&mut disk, Some(Epoch(7)), Some(Epoch(6))).expect("room");
+            save(&mut disk, Some(Epoch(7)), Some(Epoch(6))).expect("disk space");
             let files = disk.files();
             let damaged = |name: &str| match damage {
                 0 => None,
@@ -565,64 +565,64 @@ mod tests {
                 files.remove(name);
                 files.extend(damaged(name).map(|bytes| (name.to_owned(), bytes)));
                 let mut disk = SimDisk::with_files(files);
-                let found = read(&mut disk, Zxid::ZERO).expect("the other is sound");
+                let found = read(&mut disk, Zxid::ZERO).expect("the other copy is valid");
                 assert_eq!((found.epochs, found.is_unsaved), (epochs(7, 6), true), "{name} {damage}");
-                save(&mut disk, Some(Epoch(7)), None).expect("room");
+                save(&mut disk, Some(Epoch(7)), None).expect("disk space");
                 assert_eq!(disk.crash_image(2).files()[name], disk.files()[name]);
-                assert!(!read(&mut disk, Zxid::ZERO).expect("sound").is_unsaved);
+                assert!(!read(&mut disk, Zxid::ZERO).expect("valid").is_unsaved);
             }
             let both = COPY_NAMES.iter().filter_map(|name| Some(((*name).to_owned(), damaged(name)?)));
             let found = read(&mut SimDisk::with_files(both), Zxid::ZERO);
-            assert_eq!(found.is_err(), damage > 0, "what is gone altogether leaves no trace");
+            assert_eq!(found.is_err(), damage > 0, "the loss of both copies cannot be detected");
         }
     }
 
     #[test]
-    fn the_copy_that_a_cut_left_behind_catches_up_before_anything_is_told() {
+    fn a_copy_left_stale_by_a_power_failure_is_updated_before_a_save_returns() {
         let mut older = SimDisk::new(1);
-        save(&mut older, Some(Epoch(3)), Some(Epoch(2))).expect("room");
+        save(&mut older, Some(Epoch(3)), Some(Epoch(2))).expect("disk space");
         let mut newer = SimDisk::new(1);
-        save(&mut newer, Some(Epoch(5)), Some(Epoch(2))).expect("room");
+        save(&mut newer, Some(Epoch(5)), Some(Epoch(2))).expect("disk space");
         for behind in COPY_NAMES {
             let mut files = newer.files();
             files.insert(behind.to_owned(), older.files()[behind].clone());
             let mut disk = SimDisk::with_files(files);
-            let found = read(&mut disk, Zxid::ZERO).expect("sound");
+            let found = read(&mut disk, Zxid::ZERO).expect("valid");
             assert_eq!((found.epochs, found.is_unsaved), (epochs(5, 2), true), "{behind}");
-            save(&mut disk, Some(Epoch(5)), None).expect("room");
+            save(&mut disk, Some(Epoch(5)), None).expect("disk space");
             assert_eq!(disk.files(), newer.files(), "{behind}");
         }
     }
 
     #[test]
-    fn text_goes_with_the_first_save() {
+    fn the_first_save_removes_the_text_epoch_files() {
         let mut disk = disk(&[(ACCEPTED_NAME, "6"), (CURRENT_NAME, "5")]);
-        save(&mut disk, Some(Epoch(7)), None).expect("room");
+        save(&mut disk, Some(Epoch(7)), None).expect("disk space");
         assert_eq!(disk.files().into_keys().collect::<Vec<_>>(), COPY_NAMES);
-        assert_eq!(read(&mut disk, Zxid::ZERO).expect("sound").epochs, epochs(7, 5));
+        assert_eq!(read(&mut disk, Zxid::ZERO).expect("valid").epochs, epochs(7, 5));
     }
 
     /// ZOOKEEPER-4643: a learner first saves the leader's history, and then its current epoch. So the saved current
     /// epoch may be lower than the epoch of the last zxid, but it never claims a history that the learner does not
     /// have.
     #[test]
-    fn a_history_ahead_of_its_epoch_is_taken_where_it_was_promised_and_refused_elsewhere() {
+    fn the_log_may_be_ahead_of_the_current_epoch_but_not_of_the_accepted_epoch() {
         assert_eq!(said(&[(ACCEPTED_NAME, "5"), (CURRENT_NAME, "4")], 5), Ok((5, 4)));
-        let error = said(&[(ACCEPTED_NAME, "4"), (CURRENT_NAME, "4")], 5).expect_err("nobody promised epoch 5");
+        let error = said(&[(ACCEPTED_NAME, "4"), (CURRENT_NAME, "4")], 5).expect_err("epoch 5 is not accepted");
         assert_eq!(error.file(), CURRENT_NAME);
         assert!(error.to_string().contains("the current epoch, 4, is older than that of the last zxid"), "{error}");
-        let error = said(&[(ACCEPTED_NAME, "3"), (CURRENT_NAME, "4")], 2).expect_err("what is current was accepted");
+        let error = said(&[(ACCEPTED_NAME, "3"), (CURRENT_NAME, "4")], 2).expect_err("current exceeds accepted");
         assert!(error.to_string().contains("the accepted epoch, 3, is less than the current epoch, 4"), "{error}");
         let error = said(&[(CURRENT_NAME, "4")], 2).expect_err("the accepted epoch was lost");
         assert_eq!(error.file(), CURRENT_NAME);
         let mut disk = SimDisk::new(1);
-        save(&mut disk, Some(Epoch(4)), Some(Epoch(4))).expect("room");
+        save(&mut disk, Some(Epoch(4)), Some(Epoch(4))).expect("disk space");
         let found = read(&mut disk, Zxid::new(Epoch(5), 1));
-        assert_eq!(found.map(|found| found.epochs).expect_err("nobody promised epoch 5").file(), COPY_NAMES[0]);
+        assert_eq!(found.map(|found| found.epochs).expect_err("epoch 5 is not accepted").file(), COPY_NAMES[0]);
     }
 
     #[test]
-    fn what_is_no_epoch_is_refused() {
+    fn a_malformed_epoch_file_is_rejected() {
         for text in ["", " ", "-1", "1 2", "0x5", "2147483648", "99999999999999999999999", "5\n\n", "5\0"] {
             for name in [ACCEPTED_NAME, CURRENT_NAME] {
                 let error = said(&[(name, text)], 0).expect_err("no epoch");
@@ -633,25 +633,25 @@ mod tests {
     }
 
     #[test]
-    fn only_what_changes_is_written_and_a_full_disk_takes_it_in_place() {
+    fn only_changed_epochs_are_written_and_in_place_updates_work_on_a_full_disk() {
         let mut disk = SimDisk::new(1);
         disk.set_capacity(Some(0));
-        let error = save(&mut disk, Some(Epoch(3)), Some(Epoch(2))).expect_err("no room");
+        let error = save(&mut disk, Some(Epoch(3)), Some(Epoch(2))).expect_err("the disk is full");
         assert!(matches!(error, StorageError::Disk(DiskError::Full { .. })), "{error}");
         disk.set_capacity(None);
-        save(&mut disk, Some(Epoch(3)), Some(Epoch(2))).expect("room");
+        save(&mut disk, Some(Epoch(3)), Some(Epoch(2))).expect("disk space");
         let operations = disk.operations();
         save(&mut disk, Some(Epoch(3)), None).expect("nothing to write");
         save(&mut disk, None, None).expect("nothing to write");
         assert_eq!(disk.operations(), operations);
         disk.set_capacity(Some(disk.used()));
-        save(&mut disk, Some(Epoch(4)), None).expect("its place is there");
+        save(&mut disk, Some(Epoch(4)), None).expect("the file is updated in place");
         assert!(
             disk.operations() - operations <= 4,
             "two writes and their syncs, no metadata: an election waits for it"
         );
         for seed in 0..8 {
-            assert_eq!(read(&mut disk.crash_image(seed), Zxid::ZERO).expect("sound").epochs, epochs(4, 2));
+            assert_eq!(read(&mut disk.crash_image(seed), Zxid::ZERO).expect("valid").epochs, epochs(4, 2));
         }
     }
 }

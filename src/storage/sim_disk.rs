@@ -671,13 +671,13 @@ mod tests {
         disk.submit(file, Operation::Write { offset, block, durable }, 0)?;
         let mut done = Vec::new();
         disk.wait(true, &mut done)?;
-        done.pop().expect("one write was under way").result
+        done.pop().expect("one write was in flight").result
     }
 
     #[test]
-    fn only_what_was_synced_survives_for_certain() {
+    fn only_synced_writes_are_guaranteed_to_survive_a_crash() {
         let mut disk = SimDisk::new(3);
-        let file = disk.create("a", 4 * BLOCK_LEN as u64).expect("room");
+        let file = disk.create("a", 4 * BLOCK_LEN as u64).expect("disk space");
         disk.sync_directory().expect("no fault");
         write(&mut disk, file, 0, 1, true).expect("no fault");
         write(&mut disk, file, BLOCK_LEN as u64, 2, false).expect("no fault");
@@ -696,9 +696,9 @@ mod tests {
     }
 
     #[test]
-    fn names_survive_for_certain_only_behind_a_directory_sync() {
+    fn file_names_are_durable_only_after_a_directory_sync() {
         let mut disk = SimDisk::new(3);
-        disk.create("a", 0).expect("room");
+        disk.create("a", 0).expect("disk space");
         let outcomes: Vec<bool> = (0..32).map(|seed| disk.crash_image(seed).files().contains_key("a")).collect();
         assert!(outcomes.contains(&true) && outcomes.contains(&false));
         disk.sync_directory().expect("no fault");
@@ -706,15 +706,15 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_of_names_in_the_background_is_of_the_changes_before_it() {
+    fn a_background_directory_sync_covers_only_earlier_changes() {
         let mut disk = SimDisk::new(3);
         for name in ["a", "b"] {
-            disk.create(name, 0).expect("room");
+            disk.create(name, 0).expect("disk space");
         }
         disk.sync_directory().expect("no fault");
         let mut done = Vec::new();
         disk.submit_names(NameOperation::Remove("a".to_owned()), 1).expect("power");
-        assert!(disk.files().contains_key("a"), "it is only under way");
+        assert!(disk.files().contains_key("a"), "the removal is still in flight");
         disk.wait(true, &mut done).expect("power");
         disk.submit_names(NameOperation::Sync, 2).expect("power");
         disk.remove("b").expect("it is there");
@@ -725,13 +725,13 @@ mod tests {
         );
         let images: Vec<_> = (0..32).map(|seed| disk.crash_image(seed).files()).collect();
         assert!(images.iter().all(|files| !files.contains_key("a")));
-        assert!(images.iter().any(|files| files.contains_key("b")), "that came later");
+        assert!(images.iter().any(|files| files.contains_key("b")), "the removal of b came after the sync");
     }
 
     #[test]
-    fn faults_come_when_told() {
+    fn injected_faults_occur_as_configured() {
         let mut disk = SimDisk::new(1);
-        let file = disk.create("a", BLOCK_LEN as u64).expect("room");
+        let file = disk.create("a", BLOCK_LEN as u64).expect("disk space");
         disk.fail_write(2);
         assert!(write(&mut disk, file, 0, 1, false).is_ok());
         assert!(write(&mut disk, file, 0, 1, false).is_err());

@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn items_in_a_row() {
+    fn consecutive_items_are_parsed() {
         let mut der = Der(&[0x30, 3, 2, 1, 5, 4, 0x81, 1, 9]);
         let mut inner = der.sequence().unwrap();
         assert_eq!(inner.small(), Ok(5));
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn items_that_are_put_are_read() {
+    fn encoded_items_round_trip() {
         for len in [0, 1, 0x7f, 0x80, 0xff, 0x100, 0xffff] {
             let (body, tail) = (vec![7; len], [8; 3]);
             let whole = put(tag::OCTET_STRING, &[&body]);
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn no_bytes_panic() {
+    fn arbitrary_bytes_cause_no_panic() {
         for bytes in [
             &[][..],
             &[0x30],

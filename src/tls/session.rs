@@ -126,7 +126,7 @@ impl Session {
     /// Appends the records to send: sealed data, handshake messages and alerts.
     pub fn unsent(&mut self, sealed: &mut Vec<u8>) {
         while self.tls.wants_write() {
-            self.tls.write_tls(sealed).expect("a vector takes everything");
+            self.tls.write_tls(sealed).expect("writing to a Vec cannot fail");
         }
     }
 

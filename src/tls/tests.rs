@@ -118,7 +118,7 @@ fn shake_hands(acceptor: &Acceptor, client: &mut ClientConnection, step: usize) 
     loop {
         let mut records = Vec::new();
         while client.wants_write() {
-            client.write_tls(&mut records).expect("a vector takes everything");
+            client.write_tls(&mut records).expect("writing to a Vec cannot fail");
         }
         let is_over = records.is_empty();
         for piece in records.chunks(step) {
@@ -153,12 +153,12 @@ pub(crate) fn secured(stream: TcpStream, protocol: Protocol) -> impl Read + Writ
 /// The client's first message.
 pub(crate) fn greeting() -> Vec<u8> {
     let mut records = Vec::new();
-    client(None, Protocol::Tls13).write_tls(&mut records).expect("a vector takes everything");
+    client(None, Protocol::Tls13).write_tls(&mut records).expect("writing to a Vec cannot fail");
     records
 }
 
 #[test]
-fn clients_that_are_believed_and_what_they_are_called() {
+fn trusted_clients_are_accepted_and_identified_by_subject() {
     let acceptor = acceptor(ClientAuth::Need, &BOTH);
     for protocol in BOTH {
         for (name, subject) in [
@@ -179,7 +179,7 @@ fn clients_that_are_believed_and_what_they_are_called() {
 }
 
 #[test]
-fn clients_that_are_not_believed() {
+fn untrusted_clients_are_rejected() {
     let acceptor = acceptor(ClientAuth::Need, &BOTH);
     for protocol in BOTH {
         for (shown, key, words) in [
@@ -192,7 +192,7 @@ fn clients_that_are_not_believed() {
             ("client_self.pem", "stranger.pem", "BadSignature"),
         ] {
             let refused = shake_hands(&acceptor, &mut client(Some((shown, key)), protocol), usize::MAX);
-            let problem = refused.err().unwrap_or_else(|| panic!("{shown} with the key of {key} is let in"));
+            let problem = refused.err().unwrap_or_else(|| panic!("{shown} with the key of {key} was accepted"));
             assert!(problem.contains(words), "{shown} {protocol:?}: {problem}");
         }
         let nobody = shake_hands(&acceptor, &mut client(None, protocol), usize::MAX);
@@ -201,7 +201,7 @@ fn clients_that_are_not_believed() {
 }
 
 #[test]
-fn certificates_are_wanted_or_not_asked_for() {
+fn client_auth_want_and_none_make_certificates_optional() {
     for client_auth in [ClientAuth::Want, ClientAuth::None] {
         let acceptor = acceptor(client_auth, &BOTH);
         let session = shake_hands(&acceptor, &mut client(None, Protocol::Tls13), usize::MAX).unwrap();
@@ -212,11 +212,11 @@ fn certificates_are_wanted_or_not_asked_for() {
     }
     let wanted = acceptor(ClientAuth::Want, &BOTH);
     let mut stranger = client(Some(("stranger.pem", "stranger.pem")), Protocol::Tls13);
-    assert!(shake_hands(&wanted, &mut stranger, usize::MAX).is_err(), "who shows one has to show a good one");
+    assert!(shake_hands(&wanted, &mut stranger, usize::MAX).is_err(), "a presented certificate must be valid");
 }
 
 #[test]
-fn bytes_may_come_in_any_pieces() {
+fn input_may_be_split_at_any_point() {
     let acceptor = acceptor(ClientAuth::Need, &BOTH);
     for (protocol, step) in [(Protocol::Tls12, 1), (Protocol::Tls13, 3)] {
         let mut client = client(Some(("client.pem", "client.pem")), protocol);
@@ -247,7 +247,7 @@ fn bytes_may_come_in_any_pieces() {
             client.reader().read_exact(&mut heard[before..]).unwrap();
         }
         assert!(heard == text);
-        assert_eq!(client.reader().read(&mut [0]).unwrap(), 0, "the end is told");
+        assert_eq!(client.reader().read(&mut [0]).unwrap(), 0, "the client sees a clean close");
 
         client.send_close_notify();
         let mut records = Vec::new();
@@ -257,7 +257,7 @@ fn bytes_may_come_in_any_pieces() {
 }
 
 #[test]
-fn changed_records_are_refused() {
+fn tampered_records_are_rejected() {
     let acceptor = acceptor(ClientAuth::None, &BOTH);
     let mut client = client(None, Protocol::Tls13);
     let mut server = shake_hands(&acceptor, &mut client, usize::MAX).unwrap();
@@ -279,7 +279,7 @@ fn changed_records_are_refused() {
 }
 
 #[test]
-fn versions_and_suites_are_as_asked_for() {
+fn protocol_versions_and_cipher_suites_follow_the_configuration() {
     let only = acceptor(ClientAuth::None, &[Protocol::Tls13]);
     assert!(shake_hands(&only, &mut client(None, Protocol::Tls12), usize::MAX).is_err());
     assert!(shake_hands(&only, &mut client(None, Protocol::Tls13), usize::MAX).is_ok());
@@ -335,23 +335,23 @@ fn a_client_trusts_servers_by_authority_and_name() {
     for host in ["localhost", "127.0.0.1"] {
         assert_eq!(connect(&checked, &acceptor, host), Ok(()));
     }
-    let error = connect(&checked, &acceptor, "zk1.example").expect_err("another name");
+    let error = connect(&checked, &acceptor, "zk1.example").expect_err("host name mismatch");
     assert!(error.contains("not for zk1.example"), "{error}");
     assert_eq!(connect(&connector("ca.pem", HostNames::Ignored, own), &acceptor, "zk1.example"), Ok(()));
     let error = connect(&connector("stranger.pem", HostNames::Ignored, own), &acceptor, "localhost");
-    assert!(error.expect_err("a stranger").contains("is not trusted"));
+    assert!(error.expect_err("an untrusted certificate").contains("is not trusted"));
     let error = connect(&connector("ca.pem", HostNames::Checked, None), &acceptor, "localhost");
     assert_eq!(error, Err("the server requires a client certificate".to_owned()));
 }
 
 #[test]
-fn a_certificate_without_alternative_names_has_its_common_name() {
+fn a_certificate_without_alternative_names_is_matched_by_common_name() {
     // This certificate is self-signed, and its common name is "self made".
     let identity = Identity { key: key("client_self.pem"), chain: certificates("client_self.pem") };
     let keys = Keys::load(vec![identity]).expect("a good key").0;
     let acceptor = Acceptor::new(keys, Vec::new(), ClientAuth::None, &BOTH, None).expect("a good key");
     let checked = connector("client_self.pem", HostNames::Checked, None);
-    let error = connect(&checked, &acceptor, "localhost").expect_err("another name");
+    let error = connect(&checked, &acceptor, "localhost").expect_err("host name mismatch");
     assert_eq!(error, "the server's certificate is for self made, not for localhost");
     assert_eq!(connect(&connector("client_self.pem", HostNames::Ignored, None), &acceptor, "localhost"), Ok(()));
     for (common, host, is_same) in [
@@ -365,7 +365,7 @@ fn a_certificate_without_alternative_names_has_its_common_name() {
 }
 
 #[test]
-fn keys_wear_out_by_what_they_encrypt_and_not_by_records() {
+fn the_key_usage_limit_counts_encrypted_blocks_instead_of_records() {
     for protocol in BOTH {
         let acceptor = acceptor(ClientAuth::None, &BOTH).with_key_blocks_max(3000);
         let mut server = shake_hands(&acceptor, &mut client(None, protocol), usize::MAX).unwrap();

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn all_entries_of_a_client_count_together() {
+    fn permissions_of_all_matching_acl_entries_are_combined() {
         let list = list(&[
             (1, "digest", "b:x"),
             (2, "sasl", "b:x"),

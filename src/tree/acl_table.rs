@@ -180,7 +180,7 @@ impl Interner {
         let id = self.free.pop().unwrap_or_else(|| {
             let id = u32::try_from(self.uses.len()).ok().filter(|&id| id < ACL_IDS_MAX);
             self.uses.push(0);
-            AclId(id.expect("more access control lists than 29 bits can number"))
+            AclId(id.expect("ACL ids must fit in 29 bits"))
         });
         self.uses[id.0 as usize] = 1;
         let entry = Arc::new(AclEntry::new(list.borrowed().into_owned()));
@@ -195,9 +195,9 @@ impl Interner {
             return;
         }
         let uses = &mut self.uses[id.0 as usize];
-        *uses = uses.checked_sub(1).expect("a znode gave back a list that no znode has");
+        *uses = uses.checked_sub(1).expect("released an ACL that no znode references");
         if *uses == 0 {
-            let entry = table.slot(id).take().expect("a list in use is in the table");
+            let entry = table.slot(id).take().expect("a referenced ACL is in the table");
             self.ids.remove(entry.list.as_bytes());
             self.free.push(id);
         }
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_is_kept_once_and_forgotten_with_its_last_znode() {
+    fn an_acl_is_stored_once_and_removed_with_its_last_znode() {
         let (mut table, mut interner) = (AclTable::new(), Interner::default());
         let a = interner.intern(&mut table, &list(1));
         assert_eq!(interner.intern(&mut table, &list(1)), a);
@@ -259,15 +259,15 @@ mod tests {
         assert_eq!(table.get(a).list, list(1));
         interner.release(&mut table, a);
         assert_eq!(table.iter().map(|(id, _)| id).collect::<Vec<_>>(), [b]);
-        assert_eq!(interner.intern(&mut table, &list(3)), a, "the number is used again");
+        assert_eq!(interner.intern(&mut table, &list(3)), a, "the id is reused");
         assert_eq!(table.get(a).list, list(3));
-        assert_eq!(older.get(a).list, list(1), "an older version keeps its own");
+        assert_eq!(older.get(a).list, list(1), "an older version keeps its ACL");
     }
 
     #[test]
-    fn null_is_open_and_what_anyone_may_do_is_known() {
+    fn a_null_acl_is_open_and_world_permissions_are_precomputed() {
         let (mut table, mut interner) = (AclTable::new(), Interner::default());
-        let null = AclList::decode(&mut crate::wire::jute::Reader::new(&[0xff; 4])).expect("null is a list");
+        let null = AclList::decode(&mut crate::wire::jute::Reader::new(&[0xff; 4])).expect("null is a valid ACL");
         let id = interner.intern(&mut table, &null);
         assert_eq!(id, AclId::OPEN);
         assert_eq!(table.get(id).anyone, Perms::ALL);
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn many_lists_keep_their_numbers() {
+    fn many_acls_keep_their_ids() {
         let (mut table, mut interner) = (AclTable::new(), Interner::default());
         let ids: Vec<_> = (0..1000).map(|n| interner.intern(&mut table, &list(n))).collect();
         for (n, id) in (0..).zip(&ids) {

@@ -95,7 +95,7 @@ mod tests {
     use crate::time::WallTime;
 
     #[test]
-    fn the_parts_make_the_whole() {
+    fn node_digest_is_the_crc_of_path_data_and_stat() {
         let stat = StatPersisted {
             czxid: Zxid(1),
             mzxid: Zxid(2),

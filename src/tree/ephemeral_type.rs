@@ -79,7 +79,7 @@ mod tests {
     const OLD: OwnerOptions = OwnerOptions { extended_types: true, emulate_353: true };
 
     #[test]
-    fn owners_read_as_apache_reads_them() {
+    fn ephemeral_owner_is_interpreted_as_in_apache() {
         for options in [PLAIN, EXTENDED, OLD] {
             assert_eq!(OwnerKind::of(0, options), OwnerKind::Persistent);
             assert_eq!(OwnerKind::of(i64::MIN, options), OwnerKind::Container);

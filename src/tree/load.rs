@@ -334,10 +334,10 @@ mod tests {
         let mut seen = BTreeSet::new();
         for (path, mut children, _) in families {
             let parent = split_path(&path).expect("a child's path").0;
-            assert!(seen.insert(parent.to_owned()), "{parent} has two families");
+            assert!(seen.insert(parent.to_owned()), "{parent} has two sibling groups");
             let mut expected: BTreeSet<String> =
                 (0..40).filter(|number| parents[number * 7 % 4] == parent).map(|number| number.to_string()).collect();
-            assert!(children.iter().all(|child| expected.remove(child.key())), "a child of another in {parent}");
+            assert!(children.iter().all(|child| expected.remove(child.key())), "wrong child in {parent}");
             assert!(expected.is_empty(), "{parent} lacks {expected:?}");
             children.clear(&mut tree.heap);
         }

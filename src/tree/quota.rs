@@ -139,11 +139,11 @@ mod tests {
         let mut empty = StatsTrack::parse(b"");
         assert_eq!(empty, StatsTrack::default());
         empty.add(1, 2);
-        assert_eq!(empty.to_string(), "count=0,bytes=1", "what is not there counts from -1, as in Apache");
+        assert_eq!(empty.to_string(), "count=0,bytes=1", "missing values start at -1, as in Apache");
     }
 
     #[test]
-    fn nonsense_is_left_out() {
+    fn malformed_pairs_are_ignored() {
         for data in [&b"\xff"[..], b",;,", b"count", b"count=x", b"=5", b"count=99999999999999999999"] {
             assert_eq!(StatsTrack::parse(data), StatsTrack::default(), "{data:?}");
         }
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_long_text_only_the_start_is_read() {
+    fn only_the_start_of_long_quota_data_is_parsed() {
         let pairs: String = (10_000..40_000).map(|name| format!(";a{name}=1")).collect();
         let text = format!("count=7,bytes=9={pairs}");
         let track = StatsTrack::parse(text.as_bytes());
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn the_way_to_a_path_leads_over_those_above_it() {
+    fn way_to_yields_the_ancestors_then_the_path() {
         let all = |path| way_to(7, path).map(|(path, _)| path).collect::<Vec<_>>();
         assert_eq!(all("/a/bb/c"), ["/a", "/a/bb", "/a/bb/c"]);
         assert_eq!(all("/"), ["/"]);
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quota_has_a_subject() {
+    fn quota_paths_map_to_and_from_the_limited_path() {
         assert_eq!(quota_subject("/zookeeper/quota/a/b"), Some("/a/b"));
         assert_eq!(quota_subject("/zookeeper/quota"), None);
         assert_eq!(quota_subject("/zookeeper/quotas/a"), None);

@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_are_sorted_as_texts_are() {
+    fn paths_sort_in_string_order() {
         let texts =
             ["/a", "/a/b", "/a/b/c", "/a/b-1", "/a/b0000000012", "/a/b0000000002", "/a/b00000000020", "/a/bé", "/"];
         for count in 0..=texts.len() {

@@ -71,7 +71,7 @@ fn check(view: &View) {
     let mut owners: BTreeMap<SessionId, BTreeSet<&str>> = BTreeMap::new();
     let (mut digest, mut data_size) = (0_u64, 0);
     for (&path, znode) in &znodes {
-        assert!(std::ptr::eq(view.znode(path).expect("it was iterated"), *znode));
+        assert!(std::ptr::eq(view.znode(path).expect("an iterated znode can be looked up"), *znode));
         if path != "/" {
             let (parent, name) = path.rsplit_once('/').expect("a path has a slash");
             children.entry(if parent.is_empty() { "/" } else { parent }).or_default().insert(name);
@@ -87,7 +87,7 @@ fn check(view: &View) {
         let _ = view.acl(znode.acl_id()); // panics if the ACL is missing
     }
     for (parent, names) in &children {
-        let znode = znodes.get(parent).unwrap_or_else(|| panic!("{parent} has children but is no znode"));
+        let znode = znodes.get(parent).unwrap_or_else(|| panic!("{parent} has children but does not exist"));
         assert_eq!(znode.children().collect::<BTreeSet<_>>(), *names, "children of {parent}");
     }
     for (path, znode) in &znodes {
@@ -105,5 +105,5 @@ fn check(view: &View) {
     assert_eq!(view.containers().map(|path| &**path).collect::<BTreeSet<_>>(), containers.collect());
     assert_eq!(view.ttls().map(|path| &**path).collect::<BTreeSet<_>>(), ttls.collect());
     let used: BTreeSet<AclId> = znodes.values().map(|znode| znode.acl_id()).filter(|&id| id != AclId::OPEN).collect();
-    assert_eq!(view.acls().map(|(id, _)| id).collect::<BTreeSet<_>>(), used, "lists");
+    assert_eq!(view.acls().map(|(id, _)| id).collect::<BTreeSet<_>>(), used, "ACLs in use");
 }

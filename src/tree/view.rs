@@ -321,7 +321,7 @@ impl Descent {
             parents
         });
         while let Some(path) = parents.pop() {
-            if !visit(view.znode(&path).expect("it was seen before")) {
+            if !visit(view.znode(&path).expect("the path came from this version")) {
                 return false;
             }
         }

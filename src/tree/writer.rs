@@ -472,7 +472,7 @@ impl Tree {
             return Err(ErrorCode::NO_NODE);
         }
         let head = &mut self.head;
-        let znode = head.nodes.get_mut(&mut self.heap, path).expect("it is there: its list was replaced");
+        let znode = head.nodes.get_mut(&mut self.heap, path).expect("replace_acl found the znode");
         head.digest = head.digest.wrapping_sub(znode.digest());
         znode.stat.aversion = version;
         head.digest = head.digest.wrapping_add(znode.digest());
@@ -517,7 +517,7 @@ impl Tree {
                 if head.owners.get(head.seed, &session).is_none() {
                     head.owners.insert(&mut self.heap, Owner { session, paths: Map::new() });
                 }
-                let owner = head.owners.get_mut(&mut self.heap, &session).expect("it was put in");
+                let owner = head.owners.get_mut(&mut self.heap, &session).expect("inserted above if missing");
                 owner.paths.insert(&mut self.heap, Listed(path));
                 head.ephemerals += 1;
             }
@@ -564,7 +564,7 @@ impl Tree {
         for path in below[1..].iter().rev() {
             let (parent, name) = split_path(path).expect("a path below another has a parent");
             let parent = self.head.nodes.get_mut(&mut self.heap, parent).expect("children are removed before parents");
-            let subtree = parent.children.unlist(&mut self.heap, name).expect("it was found in this list");
+            let subtree = parent.children.unlist(&mut self.heap, name).expect("the child is in its parent's list");
             self.remove(path, subtree);
         }
     }
@@ -596,7 +596,7 @@ impl Tree {
         let after = self.acls.intern(&mut head.acls, list);
         self.acls.release(&mut head.acls, before);
         if after != before {
-            head.nodes.get_mut(&mut self.heap, path).expect("it was there a moment ago").set_acl(after);
+            head.nodes.get_mut(&mut self.heap, path).expect("the znode was just looked up").set_acl(after);
         }
         true
     }

@@ -256,7 +256,7 @@ impl SubtreeId {
 
     pub(super) fn at(index: usize) -> Self {
         let id = u32::try_from(index).ok().map(Self).filter(|id| *id != Self::NONE);
-        id.expect("a tree has fewer than 2^32 parents: memory ends long before")
+        id.expect("a tree has fewer than 2^32 parents: memory runs out first")
     }
 
     pub(super) fn index(self) -> usize {
@@ -477,7 +477,7 @@ mod tests {
     }
 
     #[test]
-    fn data_is_replaced_in_place_only_where_no_one_else_sees_it() {
+    fn data_is_replaced_in_place_only_if_it_is_not_shared() {
         let options = NodeOptions { digest_enabled: true, owners: OwnerOptions::default() };
         let mut znode = Znode::new(
             "/a".into(),
@@ -502,7 +502,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_see_their_own_numbers() {
+    fn the_client_stat_translates_cversion_and_ephemeral_owner() {
         let extended =
             NodeOptions { digest_enabled: false, owners: OwnerOptions { extended_types: true, emulate_353: false } };
         let stat = |owner| StatPersisted { cversion: 7, ephemeral_owner: owner, ..StatPersisted::default() };

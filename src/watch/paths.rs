@@ -187,7 +187,7 @@ impl Paths {
             None => {
                 let slot = u32::try_from(self.entries.len()).ok().map(PathSlot).filter(|slot| *slot != NO_SLOT);
                 self.entries.push(entry);
-                slot.expect("a shard has fewer than 2^32 watched paths: memory ends long before")
+                slot.expect("a shard runs out of memory long before it has 2^32 watched paths")
             }
         };
         self.link(IndexEntry { slot, hash });

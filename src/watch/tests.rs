@@ -24,7 +24,7 @@ fn heard(table: &mut WatchTable, event: EventType, path: &str) -> Vec<Watcher> {
 }
 
 #[test]
-fn one_shot_watches_are_spent() {
+fn one_shot_watches_fire_only_once() {
     let mut table = table();
     table.add("/a", WatchKind::Data, A);
     table.add("/a", WatchKind::Data, A);
@@ -40,13 +40,13 @@ fn one_shot_watches_are_spent() {
 }
 
 #[test]
-fn a_deletion_is_heard_once_by_one_with_both_watches() {
+fn a_deletion_notifies_a_watcher_with_data_and_child_watches_once() {
     let mut table = table();
     table.add("/a", WatchKind::Data, A);
     table.add("/a", WatchKind::Child, A);
     table.add("/a", WatchKind::Child, B);
     assert_eq!(heard(&mut table, EventType::NodeDeleted, "/a"), [A, B]);
-    assert!(table.is_empty(), "and both are spent");
+    assert!(table.is_empty(), "the deletion removes both watches");
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn data_and_child_watches_do_not_mix() {
 }
 
 #[test]
-fn persistent_watches_stay_and_hear_once() {
+fn persistent_watches_remain_and_fire_once_per_event() {
     let mut table = table();
     table.add("/a", WatchKind::Persistent, A);
     table.add("/a", WatchKind::Data, A);
@@ -71,22 +71,22 @@ fn persistent_watches_stay_and_hear_once() {
         assert_eq!(heard(&mut table, EventType::NodeChildrenChanged, "/a"), [A]);
         assert_eq!(heard(&mut table, EventType::NodeDeleted, "/a"), [A]);
         assert_eq!(heard(&mut table, EventType::NodeCreated, "/a"), [A]);
-        assert_eq!(heard(&mut table, EventType::NodeDataChanged, "/a/b"), [], "not of what is below");
+        assert_eq!(heard(&mut table, EventType::NodeDataChanged, "/a/b"), [], "no events for descendants");
     }
-    assert!(!table.contains("/a", WatcherType::Data, A), "the one-shot is spent");
+    assert!(!table.contains("/a", WatcherType::Data, A), "the one-shot watch is removed");
     assert!(table.contains("/a", WatcherType::Persistent, A));
 }
 
 #[test]
-fn recursive_watches_hear_from_below_but_not_of_children() {
+fn recursive_watches_fire_for_descendants_but_not_for_children_changed() {
     let mut table = table();
     table.add("/a", WatchKind::PersistentRecursive, A);
     table.add("/", WatchKind::PersistentRecursive, B);
     table.add("/a/b", WatchKind::Data, A);
-    assert_eq!(heard(&mut table, EventType::NodeDataChanged, "/a/b"), [A, B], "A once, although by two watches");
+    assert_eq!(heard(&mut table, EventType::NodeDataChanged, "/a/b"), [A, B], "A is notified only once");
     assert_eq!(heard(&mut table, EventType::NodeCreated, "/a/b/c/d"), [A, B]);
     assert_eq!(heard(&mut table, EventType::NodeDeleted, "/a"), [A, B]);
-    assert_eq!(heard(&mut table, EventType::NodeDeleted, "/ab"), [B], "a name that begins alike is not below");
+    assert_eq!(heard(&mut table, EventType::NodeDeleted, "/ab"), [B], "/ab is not a descendant of /a");
     assert_eq!(heard(&mut table, EventType::NodeChildrenChanged, "/a"), []);
     assert_eq!(heard(&mut table, EventType::NodeChildrenChanged, "/a/b"), []);
     assert_eq!(heard(&mut table, EventType::NodeDataChanged, "/"), [B]);
@@ -142,12 +142,12 @@ fn remove_watcher_by_type() {
     assert!(!table.remove("/a", WatcherType::Any, A));
     assert!(!table.remove("/x", WatcherType::Any, A));
     assert!(!table.contains("/a", WatcherType::Any, A));
-    assert!(table.contains("/a", WatcherType::Data, B), "B's are not A's");
+    assert!(table.contains("/a", WatcherType::Data, B), "B's watches are unaffected");
     assert_eq!(table.len(), 2);
 }
 
 #[test]
-fn numbers_of_the_wire() {
+fn watcher_types_and_watch_modes_are_decoded_from_wire_values() {
     assert_eq!((1..=5).map(WatcherType::from_wire).filter(Option::is_some).count(), 5);
     assert_eq!(WatcherType::from_wire(3), Some(WatcherType::Any));
     assert_eq!(WatcherType::from_wire(0), None);
@@ -174,7 +174,7 @@ fn watches_summary_and_dumps_show_data_watches() {
 }
 
 #[test]
-fn a_watcher_that_goes_takes_its_watches_along() {
+fn dropping_a_watcher_removes_its_watches() {
     let mut table = table();
     for path in 0..1000 {
         table.add(&format!("/{path}"), WatchKind::Data, A);
@@ -189,7 +189,7 @@ fn a_watcher_that_goes_takes_its_watches_along() {
 }
 
 #[test]
-fn a_watcher_goes_whose_list_names_a_slot_twice() {
+fn a_watcher_whose_list_has_a_duplicate_slot_can_be_dropped() {
     let mut table = table();
     table.add("/a", WatchKind::Data, A);
     table.add("/b", WatchKind::Data, A);
@@ -213,7 +213,7 @@ fn a_watcher_that_watches_again_and_again_needs_no_more_memory() {
 }
 
 #[test]
-fn ten_thousand_watchers_of_one_path_hear_in_linear_time() {
+fn ten_thousand_watchers_of_one_path_are_notified_in_linear_time() {
     let mut table = table();
     for watcher in (0..10_000).rev() {
         table.add("/a", WatchKind::Data, Watcher(watcher));
@@ -266,7 +266,7 @@ impl Model {
 }
 
 #[test]
-fn the_table_agrees_with_two_plain_ones() {
+fn the_table_agrees_with_a_model_of_apaches_two_watch_tables() {
     let mut seed = 0x2545_F491_4F6C_DD1D_u64;
     let mut next = |bound: u64| {
         seed ^= seed << 13;
@@ -345,7 +345,7 @@ fn the_table_agrees_with_two_plain_ones() {
 
 #[test]
 fn a_watch_is_small() {
-    assert_eq!(size_of::<Left>(), 32, "what every connection costs, with the first four paths that it watches");
+    assert_eq!(size_of::<Left>(), 32, "bytes per connection, including its first four watched paths");
     let mut table = table();
     for watcher in 0..1000 {
         table.add("/one", WatchKind::Data, Watcher(watcher));
@@ -355,7 +355,7 @@ fn a_watch_is_small() {
 }
 
 #[test]
-fn a_watcher_may_go_after_all_watches_have_fired() {
+fn a_watcher_can_be_dropped_after_all_watches_have_fired() {
     // Regression test: the table frees all slots with its last watch, but the watcher's list still refers to them.
     let mut table = WatchTable::new(7);
     for path in ["/a", "/b", "/c"] {
@@ -376,14 +376,14 @@ fn long_paths_are_bounded_for_each_watcher_and_for_all() {
     let long = |number: usize| format!("/{number:09}{}", "x".repeat((1 << 20) + SHORT_PATH_BYTES - 10));
     let left = (0..300).filter(|number| table.add(&long(*number), WatchKind::Data, A)).count();
     assert_eq!(left, LONG_BYTES_MAX >> 20);
-    assert!(table.add(&long(0), WatchKind::Child, A), "it is watched already");
+    assert!(table.add(&long(0), WatchKind::Child, A), "the path is already watched");
     for number in 0..1000 {
         let path = format!("/{number:0len$}", len = SHORT_PATH_BYTES - 1);
-        assert!(table.add(&path, WatchKind::PersistentRecursive, A), "any number of short ones");
+        assert!(table.add(&path, WatchKind::PersistentRecursive, A), "short paths are not limited");
     }
     let watchers =
         (8..).map(Watcher).take_while(|watcher| table.add(&long(0), WatchKind::Persistent, *watcher)).count();
-    assert_eq!(watchers + left, ALL_LONG_BYTES_MAX >> 20, "an event is written for each of them");
+    assert_eq!(watchers + left, ALL_LONG_BYTES_MAX >> 20, "a long path counts once per watcher");
 
     // Every way of removing a watch frees its share of the limit.
     assert!(!table.add(&long(8), WatchKind::Data, A));
@@ -398,7 +398,7 @@ fn long_paths_are_bounded_for_each_watcher_and_for_all() {
 }
 
 #[test]
-fn a_watcher_may_go_bit_by_bit() {
+fn a_watcher_can_be_dropped_incrementally() {
     let mut table = table();
     for path in 0..1000 {
         table.add(&format!("/{path}"), WatchKind::Data, A);
@@ -408,7 +408,7 @@ fn a_watcher_may_go_bit_by_bit() {
     for rest in (0..10).rev() {
         assert_eq!(table.drop_some(A, 100), rest == 0);
         assert_eq!(table.by_watcher().next().map(|(first, paths)| (first, paths.len())), expected(rest));
-        assert_eq!(heard(&mut table, EventType::NodeCreated, &format!("/{}", rest * 100)), [B], "A's is forgotten");
+        assert_eq!(heard(&mut table, EventType::NodeCreated, &format!("/{}", rest * 100)), [B], "only B fires");
     }
     assert!(table.drop_some(A, 100));
     table.drop_watcher(B);
@@ -417,7 +417,7 @@ fn a_watcher_may_go_bit_by_bit() {
 
 /// Apache's rule holds at any path length: only recursive watches fire for descendants.
 #[test]
-fn recursive_watches_above_long_paths_hear() {
+fn recursive_watches_on_ancestors_of_long_paths_fire() {
     let mut table = table();
     let name = "/a name of some length";
     let path = name.repeat(200);

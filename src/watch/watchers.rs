@@ -60,7 +60,7 @@ impl Watchers {
 
     /// Removes modes and returns the remaining ones.
     pub(super) fn remove(&mut self, watcher: Watcher, modes: Modes) -> Modes {
-        let at = self.find(watcher).expect("only a watcher's own modes are taken away");
+        let at = self.find(watcher).expect("a watcher whose modes are removed is in the list");
         let word = &mut self.0.as_mut_slice()[at];
         *word &= !modes;
         let left = *word & ALL;

@@ -197,7 +197,7 @@ impl<'a> AclList<'a> {
         (0..count).map(move |_| {
             let at = self.0.len() - reader.rest().len();
             let entry = Acl::decode(&mut reader).expect("an AclList is checked when it is made");
-            (u32::try_from(at).expect("a list is no longer than a request"), entry)
+            (u32::try_from(at).expect("an ACL is no longer than a request"), entry)
         })
     }
 
@@ -230,7 +230,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_open_list_is_what_clients_send() {
+    fn the_open_acl_matches_the_client_encoding() {
         let entries = [Acl { perms: Perms::ALL, id: Id::anyone() }];
         assert_eq!(AclList::from_entries(entries.iter()), AclList::OPEN);
         assert_eq!(AclList::OPEN.iter().collect::<Vec<_>>(), entries);
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_ends_where_its_entries_end() {
+    fn acl_decoding_stops_after_the_last_entry() {
         let mut out = Vec::new();
         AclList::OPEN.encode(&mut out);
         out.push(9);
@@ -254,7 +254,7 @@ mod tests {
     fn null_and_absurd_counts_are_empty_lists() {
         for count in [-1_i32, -5, 0] {
             let bytes = count.to_be_bytes();
-            let list = AclList::decode(&mut Reader::new(&bytes)).expect("a count alone is a list");
+            let list = AclList::decode(&mut Reader::new(&bytes)).expect("a count without entries is a valid ACL");
             assert!(list.is_empty());
             assert_eq!(list.is_null(), count == -1);
         }

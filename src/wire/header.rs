@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_have_their_lengths() {
+    fn headers_encode_to_their_declared_lengths() {
         let mut out = Vec::new();
         let request = RequestHeader { xid: Xid::PING, op: OpCode::PING };
         request.encode(&mut out);

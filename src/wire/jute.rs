@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_and_strings_go_there_and_back() {
+    fn numbers_and_strings_round_trip() {
         let mut out = Vec::new();
         out.put_i32(-2);
         out.put_i64(i64::MIN);

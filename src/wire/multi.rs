@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn sequences_come_back() {
+    fn multi_requests_round_trip() {
         let ops = [
             create(OpCode::CREATE),
             create(OpCode::CREATE2),

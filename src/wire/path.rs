@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_paths_are_told_why_and_where() {
+    fn invalid_path_errors_give_the_reason_and_position() {
         let cases = [
             ("", "Path length must be > 0"),
             ("a", "Path must start with / character"),

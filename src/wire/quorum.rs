@@ -573,7 +573,7 @@ mod tests {
     }
 
     #[test]
-    fn packets_go_there_and_back_however_the_bytes_are_cut() {
+    fn packets_round_trip_with_any_chunk_size() {
         let packets = sample();
         let bytes = encoded(&packets);
         for piece in [1, 2, 3, 7, 19, bytes.len()] {
@@ -591,7 +591,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_are_apaches() {
+    fn the_encoding_matches_apaches() {
         // The bytes that Java's BinaryOutputArchive writes for QuorumPacket(Leader.PING, 7, null, null).
         assert_eq!(encoded(&sample()[..1]), b"\0\0\0\x05\0\0\0\0\0\0\0\x07\xff\xff\xff\xff\xff\xff\xff\xff");
         let info = LearnerInfo::to_bytes(ServerId(3), 0x1_0000_000a, HistoryId::UNKNOWN);
@@ -647,7 +647,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_with_too_long_identities_is_one_of_nobody() {
+    fn oversized_authinfo_is_decoded_as_no_identities() {
         let with = |ids: Vec<Id<'static>>| QuorumPacket { authinfo: Some(ids), ..sample()[3].clone() };
         let id = |len: usize| Id::new("digest", "u".repeat(len));
         let many: Vec<Id<'_>> = (0..10_000).map(|_| id(40)).collect();
@@ -660,7 +660,7 @@ mod tests {
             let mut got = Vec::new();
             for chunk in bytes.chunks(piece) {
                 reader.push(chunk);
-                while let Some(packet) = reader.next_packet().expect("every length is a good one") {
+                while let Some(packet) = reader.next_packet().expect("all lengths are valid") {
                     got.push(packet);
                 }
             }
@@ -670,7 +670,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_is_taken_out_raw() {
+    fn the_bytes_after_a_snap_packet_are_returned_unparsed() {
         let mut reader = PacketReader::new(100);
         let mut bytes = encoded(&[QuorumPacket::new(PacketType::SNAP, Zxid(9))]);
         bytes.extend_from_slice(b"body of a snapshot");
@@ -682,7 +682,7 @@ mod tests {
     }
 
     #[test]
-    fn learner_info_of_all_ages() {
+    fn learner_info_of_all_versions_is_decoded() {
         let full = LearnerInfo::to_bytes(ServerId(3), 5, HistoryId(9));
         let read = |len: usize| LearnerInfo::decode(Some(&full[..len]));
         let info = |server: Option<i64>, protocol, config_version| LearnerInfo {
@@ -726,7 +726,7 @@ mod tests {
     }
 
     #[test]
-    fn bodies_go_there_and_back_and_short_ones_are_errors() {
+    fn packet_bodies_round_trip_and_truncated_ones_are_errors() {
         let request =
             ForwardedRequest { session: SessionId(9), cxid: 4, op: OpCode::CREATE, body: Bytes::from_static(b"/a") };
         assert_eq!(ForwardedRequest::decode(&request.to_bytes()), Ok(request.clone()));

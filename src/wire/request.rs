@@ -285,7 +285,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn create_has_a_ttl_only_where_it_should() {
+    fn only_create_ttl_requests_carry_a_ttl() {
         for op in [OpCode::CREATE, OpCode::CREATE2, OpCode::CREATE_CONTAINER, OpCode::CREATE_TTL] {
             let request = CreateRequest {
                 path: "/a".into(),
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn reconfig_comes_back() {
+    fn reconfig_round_trips() {
         let request = ReconfigRequest {
             joining: Some("server.4=a:1:2;3".into()),
             leaving: None,
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn set_watches_come_back() {
+    fn set_watches_round_trips() {
         let request = SetWatchesRequest {
             relative_zxid: Zxid(3),
             data: vec!["/a".into()],

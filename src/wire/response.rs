@@ -24,7 +24,7 @@ mod tests {
     use crate::wire::jute::Put;
 
     #[test]
-    fn a_frame_knows_its_length() {
+    fn a_reply_frame_starts_with_its_length() {
         let mut out = vec![9];
         put_reply(&mut out, Xid(1), Zxid(2), |out| out.put_i32(3));
         assert_eq!(out.len(), 1 + 4 + ReplyHeader::LEN + 4);

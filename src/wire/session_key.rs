@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_stands_where_others_do_not_look() {
+    fn an_appended_key_does_not_affect_transaction_decoding() {
         for digest in [None, Some(TxnDigest { version: TxnDigest::VERSION, tree: 77 })] {
             for (op, txn) in [
                 (OpCode::CREATE_SESSION, Txn::CreateSession { timeout_ms: 4000 }),
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn an_apache_leader_passes_on_that_a_key_is_withdrawn() {
+    fn an_error_transaction_from_an_apache_leader_can_withdraw_the_key() {
         let withdrawn = record(OpCode::ERROR, Txn::Error { err: KEY_WITHDRAWN }, None);
         assert_eq!(KeyChange::of_record(&withdrawn), Some(KeyChange::Withdraw));
         let refused = record(OpCode::ERROR, Txn::Error { err: ErrorCode::NO_NODE }, None);
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_say_whether_they_can_use_a_key() {
+    fn learner_and_leader_info_report_key_support() {
         use crate::ids::{HistoryId, ServerId};
         use crate::wire::quorum::{LeaderInfo, LearnerInfo};
         for history in [HistoryId::UNKNOWN, HistoryId(5)] {
@@ -255,14 +255,14 @@ mod tests {
                 assert_eq!([&learner_key, &leader_key].map(KeyUse::read), [key; 2]);
                 let data = learner_key.data.as_deref();
                 assert_eq!(LearnerInfo::decode(data), LearnerInfo::decode(Some(&learner)));
-                let data = leader_key.data.expect("it was given some");
+                let data = leader_key.data.expect("the packet has data");
                 assert_eq!(LeaderInfo::decode(&data), LeaderInfo::decode(&leader));
             }
         }
     }
 
     #[test]
-    fn a_snapshot_carries_the_key_in_a_list() {
+    fn a_snapshot_carries_the_key_in_an_acl() {
         for key in [KEY, KEY.withdrawn(), SessionKey { generation: 0, ..KEY }] {
             assert!(SessionKey::is_in_list(&key.to_list()));
             assert_eq!(SessionKey::from_list(&key.to_list()), Some(key));

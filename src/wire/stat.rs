@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stat_is_68_bytes_and_comes_back() {
+    fn a_stat_is_68_bytes_and_round_trips() {
         let stat = Stat {
             czxid: Zxid(1),
             mzxid: Zxid(2),

@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn every_transaction_comes_back() {
+    fn every_transaction_round_trips() {
         round(OpCode::CREATE_SESSION, Txn::CreateSession { timeout_ms: 4000 });
         round(OpCode::CLOSE_SESSION, Txn::CloseSession { paths: None });
         round(OpCode::CLOSE_SESSION, Txn::CloseSession { paths: Some(vec!["/a".into(), "/b".into()]) });
@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_an_error_not_a_panic() {
+    fn a_corrupted_record_is_an_error_not_a_panic() {
         let mut out = Vec::new();
         TxnRecord {
             header: TxnHeader {

@@ -85,7 +85,7 @@ impl History {
         while self.records.len() > self.options.count_max
             || (self.bytes > self.options.bytes_max && self.records.len() > self.options.count_min)
         {
-            let (zxid, record) = self.records.pop_front().expect("more records than a bound");
+            let (zxid, record) = self.records.pop_front().expect("a history over its limit is not empty");
             self.bytes -= record.len();
             self.base = zxid;
         }
@@ -107,7 +107,7 @@ impl History {
             return self.reset(to);
         }
         while self.records.back().is_some_and(|(zxid, _)| *zxid > to) {
-            let (_, record) = self.records.pop_back().expect("it has a last record");
+            let (_, record) = self.records.pop_back().expect("the history has a last record");
             self.bytes -= record.len();
         }
         self.last_processed = self.last_processed.min(to);
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_bounded_by_count_and_by_bytes_but_keeps_the_least() {
+    fn history_is_bounded_by_count_and_bytes_but_keeps_a_minimum_of_records() {
         let mut history = small(3, 1000, 1);
         for counter in 5..=9 {
             history.push(zxid(1, counter), Bytes::from(vec![0; 10]));
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn zk4925_a_gap_empties_it() {
+    fn zk4925_a_zxid_gap_clears_the_history() {
         let mut history = small(100, 1000, 1);
         history.push(zxid(1, 5), Bytes::new());
         history.push(zxid(1, 7), Bytes::new());
@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "already at 0x100000005")]
-    fn a_record_is_pushed_once() {
+    fn pushing_the_same_zxid_twice_panics() {
         let mut history = small(100, 1000, 1);
         history.push(zxid(1, 5), Bytes::new());
         history.push(zxid(1, 5), Bytes::new());

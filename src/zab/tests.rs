@@ -71,7 +71,7 @@ fn finds(fault: Fault, seed: u64) -> bool {
 }
 
 #[test]
-fn the_checkers_bite() {
+fn checkers_detect_every_injected_fault() {
     // Each fault is listed with a seed that once found it. If that seed no longer does, one of the first 5000 must.
     for (fault, seed) in [
         (Fault::AckBeforeSync, 1),

@@ -154,7 +154,7 @@ fn a_member_stops_before_a_missing_or_corrupted_record() {
 }
 
 #[test]
-fn a_cut_must_be_before_the_corruption() {
+fn a_truncation_point_must_be_before_the_corruption() {
     let site = Site::standalone("data");
     site.put(&flipped_bit()).refuses("import --check", "log.2").ok("import --check --cut-at 0x5");
     assert!(!site.path("data/zoo-1").exists(), "a check writes nothing");
@@ -196,7 +196,7 @@ fn a_log_in_the_wrong_folder_is_refused() {
 }
 
 #[test]
-fn root_leaves_files_to_the_servers_user() {
+fn files_created_as_root_belong_to_the_servers_user() {
     const USER: u32 = 12345;
     let site = Site::standalone("data");
     if chown(site.path("data"), Some(USER), None).is_err() {

@@ -56,7 +56,7 @@ pub fn check_record(server: usize, zxid: Zxid, bytes: &[u8]) -> Result<(), Strin
 
 fn membership(servers: i64, version: Zxid) -> Arc<Membership> {
     let lines: String = (1..=servers).map(|id| format!("server.{id}=h{id}:2888:3888:participant\n")).collect();
-    Arc::new(Membership::parse_text(&format!("{lines}version={:x}", version.0)).expect("a membership of this form"))
+    Arc::new(Membership::parse_text(&format!("{lines}version={:x}", version.0)).expect("a valid membership"))
 }
 
 /// A real member with an empty disk. Its time stands still.
@@ -74,7 +74,7 @@ impl Member {
         let mut disk = SimDisk::new(plan.seed);
         let how = recovery::Options { is_member: true, ..world.recovery_options() };
         let empty = recovery::recover(&mut disk, &how, &mut |_| {}).expect("an empty disk");
-        let core = LogCore::open(&mut disk, world.storage_options(), &empty.log, 1).expect("a sound disk");
+        let core = LogCore::open(&mut disk, world.storage_options(), &empty.log, 1).expect("a healthy disk");
         let sessions = Sessions::new(plan.tick_ms, first_id(server_id(MEMBER), now.wall));
         let rules = pipeline::Options { reconfig_enabled: true, ..pipeline::Options::default() };
         let pipeline = Pipeline::new(rules, empty.tree, sessions, Zxid::ZERO);
@@ -121,7 +121,7 @@ impl Member {
         let mut done = Vec::new();
         loop {
             while self.core.step(&mut self.disk) {}
-            self.disk.wait(true, &mut done).expect("a sound disk");
+            self.disk.wait(true, &mut done).expect("a healthy disk");
             if done.is_empty() {
                 return;
             }

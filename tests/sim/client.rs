@@ -112,7 +112,7 @@ pub struct Client {
     has_directories: bool,
     /// Set in the last phase, in which the client neither closes its session nor sleeps.
     pub is_steady: bool,
-    /// Makes no more requests.
+    /// Set once the client has stopped sending requests.
     pub is_retired: bool,
     /// The client is waiting for the response to its closeSession.
     is_closing: bool,
@@ -319,7 +319,7 @@ impl Client {
     fn read(&mut self, sight: &mut Sight<'_>, op: OpCode, path: &str, watch: bool) -> Vec<u8> {
         let xid = self.take_xid();
         let frame = self.request(sight, xid, op, path, |out| PathWatchRequest { path: path.into(), watch }.encode(out));
-        self.pending.back_mut().expect("it was asked for just now").watch = watch;
+        self.pending.back_mut().expect("the request was just queued").watch = watch;
         frame
     }
 
@@ -417,7 +417,7 @@ impl Client {
 
     /// One server joins, changes its role, or leaves.
     fn reconfigure(&mut self, sight: &mut Sight<'_>) -> Vec<u8> {
-        let servers = sight.reconfigures.expect("only asked for where it may be");
+        let servers = sight.reconfigures.expect("reconfiguration is enabled");
         if sight.replaces_members && sight.random.one_in(2) {
             return self.replace_members(sight, servers);
         }

@@ -41,7 +41,7 @@ fn membership(plan: &Plan, servers: impl Iterator<Item = usize>, version: Option
         text += &format!("server.{}=h{server}:2888:3888:{role}\n", server_id(server).0);
     }
     text += &format!("version={:x}", version.unwrap_or(Zxid::ZERO).0);
-    Membership::parse_text(&text).expect("a membership of this form")
+    Membership::parse_text(&text).expect("a valid membership")
 }
 
 /// A random version for configuration files that were kept when the server's data was wiped.

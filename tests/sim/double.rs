@@ -40,7 +40,7 @@ pub struct Double {
     silent_until: u64,
     /// A separate generator, so that the double does not change the other random draws.
     random: Random,
-    /// Makes no more connections.
+    /// Set once the double has stopped connecting.
     pub is_retired: bool,
 }
 
@@ -193,7 +193,7 @@ impl World {
         let stream = self.network.open([End::Double(double), End::Shard { server, life, shard }], [machine, server]);
         self.doubles[double].link = Link::Connecting(stream, self.now);
         let now = self.servers[server].clock.now(self.now).instant;
-        let process = self.process(server).expect("it was there just now");
+        let process = self.process(server).expect("presence was just checked");
         process.shards[shard].accept(stream, now);
         self.trace(|| format!("double {double} connects to {server} with {}", self.doubles[double].session));
         self.send(stream, 0, handshake);

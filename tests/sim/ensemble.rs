@@ -93,7 +93,7 @@ impl World {
             return self.at(again, Due::Vote { from, to });
         }
         slot.is_due = false;
-        let bytes = slot.waiting.take().expect("it was there just now");
+        let bytes = slot.waiting.take().expect("presence was just checked");
         slot.sent = Some(bytes.clone());
         self.network.electors.insert((from.min(to), from.max(to)));
         self.trace(|| {
@@ -140,17 +140,17 @@ impl World {
             if is_known && attempt < attempts {
                 return self.at(100_000, Due::Dial { server, life, dial, target, attempt: attempt + 1 });
             }
-            self.process(server).expect("it dials").dials.remove(&dial);
+            self.process(server).expect("the learner is running").dials.remove(&dial);
             return self.tell_replica(server, Event::LeaderLost(dial));
         }
         let leader_life = self.servers[leader].life;
-        let process = self.process(leader).expect("it listens");
+        let process = self.process(leader).expect("the leader is running");
         process.next_link += 1;
         let link = LinkId(process.next_link);
         let ends = [End::Learner { server, life, dial }, End::Leader { server: leader, life: leader_life, link }];
         let stream = self.network.open(ends, [server, leader]);
-        self.process(leader).expect("it listens").links.insert(link, stream);
-        self.process(server).expect("it dials").dials.insert(dial, Some(stream));
+        self.process(leader).expect("the leader is running").links.insert(link, stream);
+        self.process(server).expect("the learner is running").dials.insert(dial, Some(stream));
         self.trace(|| format!("server {server} connects to {leader}, {link:?}, {dial:?}"));
         self.tell_replica(leader, Event::LinkOpened(link, PEER));
         self.tell_replica(server, Event::LeaderConnected(dial));

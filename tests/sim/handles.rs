@@ -70,7 +70,7 @@ impl Handles {
         }
         self.applied.insert(server, zxid);
         for (_, session) in self.by_zxid.range(Zxid(from.0 + 1)..=zxid) {
-            let end = self.ends.get_mut(session).expect("it has ended");
+            let end = self.ends.get_mut(session).expect("the session has ended");
             end.applied.entry(server).or_insert(now);
             let servers: Vec<usize> = end.applied.keys().copied().collect();
             if end.decided.is_none() && is_quorum(&servers) {

@@ -82,7 +82,7 @@ impl Hangs {
         }
     }
 
-    /// What the disk reports about the write in flight, if that completes now.
+    /// The disk's report for the write in flight, if the write completes now.
     pub fn took(&self, now: Instant) -> Took {
         let Some(append) = &self.append else { return Took::default() };
         let (slow, fast) = (Some(now.since(append.since)), Some(Duration::ZERO));

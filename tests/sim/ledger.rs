@@ -233,7 +233,7 @@ impl Ledger {
 
     /// The newest active configuration.
     pub fn configuration(&self) -> &Membership {
-        self.configurations.last_key_value().expect("there is the first").1
+        self.configurations.last_key_value().expect("the initial configuration exists").1
     }
 
     /// Whether those servers are a quorum of a configuration.
@@ -259,7 +259,7 @@ impl Ledger {
         Some(&self.entries[index]).filter(|entry| entry.logged.zxid == zxid)
     }
 
-    /// The transaction that a request became.
+    /// The transaction that resulted from a request.
     pub fn of_request(&self, session: SessionId, cxid: i32) -> Option<&Entry> {
         self.find(*self.by_request.get(&(session, cxid))?)
     }
@@ -394,7 +394,7 @@ impl Ledger {
 
     /// Records that a server has made the state at this zxid visible to clients.
     pub fn applied(&mut self, server: usize, zxid: Zxid, now: u64) {
-        let (_, membership) = self.configurations.last_key_value().expect("there is the first");
+        let (_, membership) = self.configurations.last_key_value().expect("the initial configuration exists");
         let is_quorum = |servers: &[usize]| Self::is_quorum(membership, servers.iter().copied());
         self.handles.applied(server, zxid, now, is_quorum);
     }
@@ -436,7 +436,7 @@ impl Ledger {
             let holders = || (0..self.truths.len()).filter(|holder| self.truths[*holder].has_durably(&logged));
             let before =
                 self.configurations.range(..zxid.0).next_back().or_else(|| self.configurations.first_key_value());
-            let (_, before) = before.expect("there is the first");
+            let (_, before) = before.expect("the initial configuration exists");
             let made = match &record.txn {
                 Txn::SetData { data: Some(data), .. } if record.header.op == OpCode::RECONFIG => {
                     let text = std::str::from_utf8(data).map_err(|error| error.to_string())?;

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn what_overlaps_may_come_in_any_order_and_nothing_else() {
+    fn only_overlapping_calls_may_be_reordered() {
         let create = call(What::Create { value: 1 }, 1, 2);
         let [early, late] = [call(set(2), 3, 6), call(set(3), 4, 5)];
         let read = |value, version, begun| call(What::Read(Some((value, version))), begun, begun + 1);
@@ -173,14 +173,14 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_answered_may_be_done_at_any_time_or_never() {
+    fn an_unanswered_call_may_take_effect_at_any_time_or_never() {
         let create = call(What::Create { value: 1 }, 1, 2);
         let unknown = call(set(2), 3, 0);
         let read = |value, version, begun| call(What::Read(Some((value, version))), begun, begun + 1);
         let one = [create.clone(), unknown.clone(), read(1, 0, 5), read(2, 1, 7)];
         assert!(is_linear(&one));
         assert!(is_linear(&[create.clone(), unknown.clone(), read(1, 0, 5), read(1, 0, 7)]));
-        assert!(!is_linear(&[create.clone(), unknown, read(2, 1, 5), read(1, 0, 7)]), "it is not undone");
+        assert!(!is_linear(&[create.clone(), unknown, read(2, 1, 5), read(1, 0, 7)]), "a write cannot be undone");
         assert!(!is_linear(&[create, call(What::Delete, 3, 4), read(1, 0, 5)]));
     }
 }

@@ -14,7 +14,7 @@
 //!
 //! ```text
 //! cargo test --release --test sim                                     2,000 seeds
-//! ZOO_SIM_SEEDS=50000 cargo test --release --test sim seeds           as many as one likes (ZOO_SIM_FROM: from this one on)
+//! ZOO_SIM_SEEDS=50000 cargo test --release --test sim seeds           any number (ZOO_SIM_FROM: the first seed)
 //! ZOO_SIM_SEED=7 cargo test --release --test sim seeds -- --nocapture one of them, with a trace
 //! ```
 //!
@@ -122,5 +122,5 @@ fn every_sabotage_is_found_out() {
             }
         }
     }
-    assert!(missed.is_empty(), "not found out in {SABOTAGE_SEEDS} seeds: {missed:?}");
+    assert!(missed.is_empty(), "not detected in {SABOTAGE_SEEDS} seeds: {missed:?}");
 }

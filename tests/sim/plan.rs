@@ -201,7 +201,7 @@ pub struct Plan {
     pub pipelined: usize,
     pub snapshot_txns_max: u64,
     pub segment_len: u64,
-    /// The usual delay of a message, and how many in a thousand take much longer.
+    /// The usual delay of a message, and how many messages per thousand take much longer.
     pub latency: u64,
     pub slow_per_mille: u64,
     /// Transactions that a member keeps for its learners.

@@ -91,7 +91,7 @@ pub struct Server {
     pub back_at: u64,
     /// The backup of the log: its last zxid and its files.
     pub log_copy: Option<(Zxid, BTreeMap<String, Vec<u8>>)>,
-    /// It has refused its leader, and the operator is about to discard its data.
+    /// The server has refused its leader, and the operator is about to discard its data.
     pub is_refusing: bool,
     /// The operator does not restart it.
     pub is_kept_down: bool,
@@ -265,7 +265,7 @@ impl World {
     fn write_past(&mut self, server: usize, records: &[(Zxid, Vec<u8>)], epoch: Option<Epoch>) {
         let mut disk = self.servers[server].device.clone();
         let empty = recovery::recover(&mut disk, &self.recovery_options(), &mut |_| {}).expect("an empty disk");
-        let mut core = LogCore::open(&mut disk, self.storage_options(), &empty.log, 1).expect("a sound disk");
+        let mut core = LogCore::open(&mut disk, self.storage_options(), &empty.log, 1).expect("a healthy disk");
         let mut batch = BatchBuilder::new();
         records.iter().for_each(|(zxid, bytes)| batch.push(*zxid, bytes));
         core.handle(Command::Append(batch.finish().expect("at least one record")));
@@ -276,7 +276,7 @@ impl World {
         let mut done = Vec::new();
         while !core.has_ended() {
             while core.step(&mut disk) {}
-            disk.wait(true, &mut done).expect("a sound disk");
+            disk.wait(true, &mut done).expect("a healthy disk");
             done.drain(..).for_each(|completion| core.complete(completion));
         }
         for (zxid, bytes) in records {
@@ -714,7 +714,7 @@ impl World {
         }
     }
 
-    /// Shows a command to the checkers and the sabotages, and passes it to the log core.
+    /// Reports a command to the checkers and the sabotages, and passes it to the log core.
     fn observe_command(&mut self, server: usize, command: Command) {
         match command {
             Command::Append(batch) => {

@@ -3,8 +3,9 @@
 //! order of operations there or here, change it in both places.
 //!
 //! It omits the parts that do not affect ordering: statistics, four-letter commands, authentication and limits on
-//! client input (but see [`crate::probe`]). It also omits `catch_up`, which processes the replica's messages before a response and only makes
-//! reads newer. The lease (`lease.rs`) is in [`World::take_frames`](crate::world::World::take_frames).
+//! client input (but see [`crate::probe`]). It also omits `catch_up`, which processes the replica's messages before a
+//! response and only makes reads newer. The lease (`lease.rs`) is in
+//! [`World::take_frames`](crate::world::World::take_frames).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -202,14 +203,14 @@ impl Shard {
     /// Records that bytes have arrived from a client.
     pub fn heard(&mut self, stream: StreamId, now: Instant) {
         if let Some(slot) = self.slot_of(stream) {
-            self.connections.get_mut(&slot).expect("it was found just now").heard = now;
+            self.connections.get_mut(&slot).expect("the connection was just found").heard = now;
         }
     }
 
     /// Handles a client's frame, given without its length prefix.
     pub fn frame(&mut self, stream: StreamId, frame: &[u8]) {
         let Some(slot) = self.slot_of(stream) else { return };
-        let connection = self.connections.get_mut(&slot).expect("it was found just now");
+        let connection = self.connections.get_mut(&slot).expect("the connection was just found");
         match connection.stage {
             Stage::New => self.handshake(slot, frame),
             // A client sends its first requests only after the handshake response.
@@ -221,7 +222,7 @@ impl Shard {
     }
 
     fn handshake(&mut self, slot: u32, frame: &[u8]) {
-        let connection = self.connections.get_mut(&slot).expect("a connection that is read from is there");
+        let connection = self.connections.get_mut(&slot).expect("the connection being read exists");
         let Ok(request) = ConnectRequest::decode(&mut Reader::new(frame)) else { return connection.give_up() };
         if self.standing == Standing::Looking {
             return connection.give_up();
@@ -240,7 +241,7 @@ impl Shard {
 
     fn request(&mut self, slot: u32, frame: &[u8]) {
         let mut reader = Reader::new(frame);
-        let connection = self.connections.get_mut(&slot).expect("a connection that is read from is there");
+        let connection = self.connections.get_mut(&slot).expect("the connection being read exists");
         let Ok(header) = RequestHeader::decode(&mut reader) else { return connection.give_up() };
         let body = reader.rest();
         if header.op == OpCode::PING && connection.queue.is_empty() {
@@ -255,7 +256,7 @@ impl Shard {
     }
 
     fn answer_read(&mut self, slot: u32, header: RequestHeader, body: &[u8]) {
-        let connection = self.connections.get_mut(&slot).expect("a connection that is answered is there");
+        let connection = self.connections.get_mut(&slot).expect("the connection being answered exists");
         let asker =
             read::Asker { watcher: Watcher(slot), session: connection.session, identities: &connection.identities };
         let (watches, out) = (&mut self.watches, &mut connection.out);
@@ -263,7 +264,7 @@ impl Shard {
     }
 
     fn write(&mut self, slot: u32, header: RequestHeader, body: &[u8]) {
-        let connection = self.connections.get_mut(&slot).expect("a connection that is read from is there");
+        let connection = self.connections.get_mut(&slot).expect("the connection being read exists");
         let after_read = matches!(connection.queue.back(), Some(Queued::Read { .. }));
         connection.queue.push_back(Queued::Write);
         let start = self.outgoing.bodies.len();
@@ -380,7 +381,7 @@ impl Shard {
                 return;
             }
             let Some(Queued::Read { header, body }) = connection.queue.pop_front() else {
-                unreachable!("the front was a read just now");
+                unreachable!("the first request is a read");
             };
             self.answer_read(slot, header, &body);
         }

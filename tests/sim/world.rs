@@ -532,7 +532,7 @@ impl World {
             let again = self.random.between(10_000, 200_000);
             return self.at(again, Due::Piece { stream, side });
         }
-        let own = self.network.streams.get_mut(&stream).expect("it was there just now");
+        let own = self.network.streams.get_mut(&stream).expect("presence was just checked");
         let Some(piece) = own.pipes[side].pieces.pop_front() else { return };
         if !own.is_open[1 - side] {
             // The receiver is gone, so notify the sender.
@@ -680,7 +680,7 @@ impl World {
         let shard = self.random.index(self.plan.shards);
         let stream = self.network.open([End::Client(client), End::Shard { server, life, shard }], [here, there]);
         let now = self.servers[server].clock.now(self.now).instant;
-        let process = self.process(server).expect("it was there just now");
+        let process = self.process(server).expect("presence was just checked");
         process.shards[shard].accept(stream, now);
         self.trace(|| format!("client {client} connects to {server}"));
         let handshake = self.clients[client].connecting(stream, self.now);

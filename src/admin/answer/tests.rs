@@ -164,7 +164,7 @@ fn cons() {
     status.connections[1].writing = true;
     let text = answer(Word::Cons, &status);
     assert!(text.contains("[5](queued") && text.contains("lop=NA,est"), "{text}");
-    assert!(!text.contains("lcxid"), "a ping's xid is not told: {text}");
+    assert!(!text.contains("lcxid"), "a ping's xid is not reported: {text}");
 }
 
 #[test]
@@ -207,7 +207,7 @@ fn watches() {
 }
 
 #[test]
-fn small_words() {
+fn commands_with_short_responses() {
     let status = status();
     for (word, text) in [
         (Word::Crst, "Connection stats reset.\n"),
@@ -277,13 +277,13 @@ fn mntr() {
         assert_eq!(lines.get(key), Some(&value), "{key}");
     }
     assert_eq!(lines.get("zk_watch_bytes"), Some(&"0"));
-    assert!(!lines.contains_key("zk_cnt_dbinittime"), "nobody took it");
-    assert!(!lines.contains_key("zk_op_getData_latency_cnt"), "it has not occurred");
+    assert!(!lines.contains_key("zk_cnt_dbinittime"), "the metric is not registered");
+    assert!(!lines.contains_key("zk_op_getData_latency_cnt"), "no getData request was recorded");
     let mut bare = status();
     (bare.monitor.open_files, bare.monitor.response_bytes) = (None, None);
     let text = answer(Word::Mntr, &bare);
-    assert!(!text.contains("open_file_descriptor"), "what is unknown is left out");
-    assert!(text.contains("zk_last_client_response_size\t-1\n"), "before the first answer, as in Apache");
+    assert!(!text.contains("open_file_descriptor"), "unknown values are omitted");
+    assert!(text.contains("zk_last_client_response_size\t-1\n"), "-1 until the first response, as in Apache");
 }
 
 /// The `mntr` keys of a standalone Apache server (3.8 and 3.9). Where Apache has a series of similar summaries, the
@@ -396,7 +396,7 @@ fn refusals() {
 
 /// A command reads only the data that [`needs`] lists.
 #[test]
-fn needs_are_the_truth() {
+fn each_command_uses_only_the_status_fields_it_declares() {
     let full = status();
     for word in WORDS {
         let needs = needs(word);

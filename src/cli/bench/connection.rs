@@ -181,7 +181,7 @@ impl Connection {
 
     /// Sets the maximum number of outstanding requests.
     pub(super) fn limit(&mut self, outstanding: usize) {
-        assert!(outstanding > 0 && outstanding <= self.slots.len(), "the slots were made for the most that is needed");
+        assert!(outstanding > 0 && outstanding <= self.slots.len(), "the limit must be between 1 and the slot count");
         self.outstanding_max = outstanding as u64;
     }
 
@@ -207,7 +207,7 @@ impl Connection {
 
     fn take(&mut self, slot: Slot) -> i32 {
         let place = self.place(self.sent);
-        debug_assert!(self.outstanding() < self.slots.len() as u64, "the caller asked for room");
+        debug_assert!(self.outstanding() < self.slots.len() as u64, "the caller must check has_room first");
         self.slots[place] = slot;
         self.sent += 1;
         self.xid_sent = next_xid(self.xid_sent);
@@ -311,11 +311,11 @@ mod tests {
             connection.push(&template, &[], Slot { since: 1, key, op: Op::Get });
         }
         assert!(!connection.has_room());
-        assert!(connection.answer(2).is_none(), "not its turn");
+        assert!(connection.answer(2).is_none(), "out-of-order response");
         assert_eq!(connection.answer(1).map(|slot| slot.key), Some(5));
-        assert!(connection.answer(1).is_none(), "twice");
+        assert!(connection.answer(1).is_none(), "duplicate response");
         assert_eq!(connection.answer(2).map(|slot| slot.key), Some(6));
-        assert!(connection.answer(3).is_none(), "never asked");
+        assert!(connection.answer(3).is_none(), "response without a request");
         connection.push(&template, &[], Slot { since: 1, key: 7, op: Op::Get });
         assert_eq!(connection.drop_stream(9), 1);
         assert_eq!((connection.outstanding(), connection.state), (0, State::Down { retry_at: 9 }));

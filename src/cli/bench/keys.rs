@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn sequential_goes_round_and_threads_share() {
+    fn sequential_keys_wrap_around_and_interleave_across_threads() {
         let mut keys = Keys::new(Distribution::Sequential, 5, 1, 1, 2);
         assert_eq!((0..6).map(|_| keys.next()).collect::<Vec<_>>(), [1, 3, 0, 2, 4, 1]);
         assert_eq!(counts(Distribution::Sequential, 3, 9), [3, 3, 3]);
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_repeats_and_threads_differ() {
+    fn keys_are_reproducible_per_seed_and_differ_between_threads() {
         let draw = |seed, thread| {
             let mut keys = Keys::new(Distribution::Uniform, 1 << 30, seed, thread, 2);
             (keys.next(), keys.next())

@@ -290,7 +290,7 @@ mod tests {
 
     fn outcome() -> Outcome {
         let mut all = histogram();
-        (1..=1000).for_each(|value| all.record(value * 1000).expect("in its bounds"));
+        (1..=1000).for_each(|value| all.record(value * 1000).expect("value is within bounds"));
         Outcome {
             name: "a run".to_owned(),
             workload: "get".to_owned(),
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn json_says_all() {
+    fn json_contains_all_results() {
         let value = outcome().to_json();
         assert_eq!(value["format"], FORMAT);
         assert_eq!(value["per_second"], 500.0);
@@ -322,14 +322,14 @@ mod tests {
         assert!((499.0..502.0).contains(&p50), "{p50}");
         assert_eq!(value["by_operation"]["get"]["operations"], 1000);
         let percentiles = value["percentiles"].as_array().expect("an array");
-        let last = percentiles.last().expect("some");
+        let last = percentiles.last().expect("at least one percentile");
         assert_eq!((last[0].as_f64(), last[2].as_u64()), (Some(100.0), Some(1000)));
         assert!(percentiles.windows(2).all(|two| two[0][1].as_f64() <= two[1][1].as_f64()));
         assert_eq!(value["timeline"], json!([[0, 500, 1.0, 2.0, 3.0]]));
     }
 
     #[test]
-    fn percentile_files_read_as_others_do() {
+    fn percentile_file_uses_the_hdrhistogram_format() {
         let text = percentile_file(&outcome().all);
         let rows: Vec<Vec<f64>> = text
             .lines()
@@ -338,13 +338,13 @@ mod tests {
             .map(|line| line.split_whitespace().map(|word| word.parse().expect("a number")).collect())
             .collect();
         assert_eq!((rows[0][1], rows[0].len()), (0.0, 4));
-        let last = rows.last().expect("some");
+        let last = rows.last().expect("at least one percentile");
         assert_eq!((last[1], last[2], last.len()), (1.0, 1000.0, 3));
         assert!(text.contains("#[Max     =     1000.447, Total count    =         1000]"), "{text}");
     }
 
     #[test]
-    fn people_see_what_went_wrong() {
+    fn table_shows_failures() {
         let mut outcome = outcome();
         assert!(!outcome.to_table().contains("FAILURES"));
         outcome.faults.wrong = 3;
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_for_people() {
+    fn numbers_are_formatted_for_readability() {
         assert_eq!((grouped(1), grouped(999), grouped(1_234_567)), ("1".into(), "999".into(), "1,234,567".into()));
         assert_eq!(
             (time(1_500), time(25_000_000), time(3_100_000_000)),

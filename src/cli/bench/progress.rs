@@ -120,7 +120,7 @@ impl Timeline {
         if *threads < self.threads {
             return None;
         }
-        let (_, values) = self.open.remove(&second.number).expect("it was added to");
+        let (_, values) = self.open.remove(&second.number).expect("the entry was inserted above");
         let moment = moment(second.number, &values);
         self.moments.push(moment);
         Some(moment)
@@ -156,7 +156,7 @@ mod tests {
         let mut timeline = Timeline::new(2);
         let second = |number, value| Second { number, is_whole: true, values: vec![(value, 10)], errors: 0 };
         assert!(timeline.add(&second(0, 1000)).is_none());
-        let both = timeline.add(&second(0, 2000)).expect("both have spoken");
+        let both = timeline.add(&second(0, 2000)).expect("both threads have reported");
         assert_eq!((both.operations, both.p50_us, both.max_us), (20, 1.0, 2.0));
         // A run can be measured in several parts. Here one part ends during second 2, and the next completes it.
         let part = Second { is_whole: false, ..second(2, 1000) };

@@ -20,7 +20,7 @@ impl Work for Opening {
     }
 
     fn check(&mut self, _: &Connection, _: Slot, _: i64, _: &[u8]) -> Result<(), &'static str> {
-        panic!("nothing was asked")
+        panic!("received a response although no request was sent")
     }
 
     fn is_done(&self) -> bool {

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_has_its_own_mean() {
+    fn stage_mean_excludes_samples_from_before_the_run() {
         let stage =
             |avg, cnt| Stages::from([("sync".to_owned(), [("avg".to_owned(), avg), ("cnt".to_owned(), cnt)].into())]);
         let told = Told { server: "a:1".to_owned(), before: Ok(stage(10.0, 100.0)), after: Ok(stage(20.0, 200.0)) };

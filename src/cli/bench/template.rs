@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filled_template_reads_as_the_request() {
+    fn filled_template_decodes_as_the_request() {
         for len in [0, 5, 8, 9, 100] {
             let pattern = Pattern::new(len);
             let path = format!("/bench/{}/x{}", PLACES[1], PLACES[0]);

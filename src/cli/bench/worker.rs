@@ -440,7 +440,7 @@ impl Worker {
                     return Ok(());
                 }
                 let connection = &mut self.connections[at];
-                let stream = connection.stream.as_ref().expect("a connection that is being made has a socket");
+                let stream = connection.stream.as_ref().expect("a pending connection has a socket");
                 match stream.take_error() {
                     Ok(None) => connection.ask_for_session(),
                     Ok(Some(error)) | Err(error) => {

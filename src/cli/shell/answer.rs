@@ -107,7 +107,7 @@ mod tests {
     use crate::wire::error_code::ErrorCode;
 
     #[test]
-    fn an_answer_is_text_and_an_object() {
+    fn answer_renders_as_text_and_as_json() {
         let stat = Stat { version: 3, ..Stat::default() };
         let answer = Answer::of("/a").bytes(b"\xff").data(Some(b"\xff")).stat(&stat, false);
         assert_eq!(answer.text(), b"\xff\n");
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_has_zookeepers_number_and_name() {
+    fn failure_has_zookeepers_error_code_and_name() {
         let failure = crate::client::Error::new("get", Some("/a"), ErrorCode::NO_NODE).into();
         let error = &failure_json("get", &failure)["error"];
         assert_eq!(*error, json!({ "message": "Node does not exist: /a", "code": -101, "name": "NONODE" }));

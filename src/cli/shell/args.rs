@@ -174,32 +174,32 @@ mod tests {
 
     #[test]
     fn options_end_where_the_command_begins() {
-        let parsed = parse("-server a:1/b -timeout 500 -r create -e /x").expect("good");
+        let parsed = parse("-server a:1/b -timeout 500 -r create -e /x").expect("valid arguments");
         assert_eq!(parsed.server, "a:1/b");
         assert_eq!(parsed.timeout, Duration::from_millis(500));
         assert!(parsed.read_only);
         assert!(!parsed.wait_for_connection);
         assert_eq!(parsed.command, ["create", "-e", "/x"]);
-        assert_eq!(parse("").expect("nothing is fine").server, SERVER_DEFAULT);
+        assert_eq!(parse("").expect("no arguments are required").server, SERVER_DEFAULT);
     }
 
     #[test]
     fn options_of_tls_and_output() {
         let line = "-q --json --cacert ca.pem -client-configuration c -Dzookeeper.client.secure=true -D a=b=c --server=x:1 ls /";
-        let parsed = parse(line).expect("good");
+        let parsed = parse(line).expect("valid arguments");
         assert!(parsed.quiet && parsed.json);
         assert_eq!(parsed.tls.cacert.as_deref(), Some("ca.pem".as_ref()));
         assert_eq!(parsed.tls.client_configuration.as_deref(), Some("c".as_ref()));
         let own = |key: &str, value: &str| (key.to_owned(), value.to_owned());
         assert_eq!(parsed.tls.properties, [own("zookeeper.client.secure", "true"), own("a", "b=c")]);
         assert_eq!((parsed.server.as_str(), parsed.command.len()), ("x:1", 2));
-        let behind = parse("ls --json /").expect("good");
+        let behind = parse("ls --json /").expect("valid arguments");
         assert!(behind.json && behind.command == ["ls", "/"]);
         assert!(!parse("create /a -- --json").expect("data").json);
     }
 
     #[test]
-    fn mistakes_are_told() {
+    fn invalid_options_are_rejected() {
         for line in ["-server", "-timeout x", "-timeout 0", "-sevrer a:1 ls /", "-D novalue ls /", "--cacert"] {
             assert!(parse(line).is_err(), "{line}");
         }

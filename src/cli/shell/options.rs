@@ -120,8 +120,8 @@ mod tests {
     }
 
     #[test]
-    fn options_stand_anywhere() {
-        let parsed = parse("/a -s -v 3 x").expect("good");
+    fn options_may_appear_in_any_position() {
+        let parsed = parse("/a -s -v 3 x").expect("valid options");
         assert_eq!(parsed.words, ["/a", "x"]);
         assert!(parsed.has("s"));
         assert!(!parsed.has("w"));
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn all_spellings_are_known() {
+    fn all_option_spellings_are_accepted() {
         for line in ["-sw -v5 /a", "-swv5 /a", "-s -w -v=5 /a", "--s -w /a --v 5"] {
             let parsed = parse(line).expect(line);
             assert!(parsed.has("s") && parsed.has("w"), "{line}");
@@ -139,11 +139,11 @@ mod tests {
         }
         assert_eq!(parse("-v -1 /a").expect("a negative value").number::<i32>("v"), Ok(Some(-1)));
         assert_eq!(parse("-s -- -w -").expect("words").words, ["-w", "-"]);
-        assert_eq!(parse("-members server.1=a").expect("a long one").value("members"), Some("server.1=a"));
+        assert_eq!(parse("-members server.1=a").expect("a long option").value("members"), Some("server.1=a"));
     }
 
     #[test]
-    fn mistakes_are_told() {
+    fn invalid_options_are_rejected() {
         assert_eq!(parse("-q /a"), Err("Unrecognized option: -q".to_owned()));
         assert_eq!(parse("-sq /a"), Err("Unrecognized option: -sq".to_owned()));
         assert_eq!(parse("/a -v"), Err("Missing argument for option: v".to_owned()));

@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_are_javas() {
+    fn dates_use_javas_format() {
         assert_eq!(date(0), "Thu Jan 01 00:00:00 UTC 1970");
         assert_eq!(date(1_795_359_454_123), "Sun Nov 22 14:57:34 UTC 2026");
         assert_eq!(date(951_782_400_000), "Tue Feb 29 00:00:00 UTC 2000");
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_go_there_and_back() {
+    fn acls_are_parsed_and_printed() {
         let mut complaints = Vec::new();
         let entries =
             parse_acl("world:anyone:cdrwa,ip:127.0.0.1:r,digest:u:Jq7=:wx,bogus", |line| complaints.push(line));
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn dumps_are_nettys() {
+    fn hex_dumps_use_nettys_format() {
         let expected = "         +-------------------------------------------------+
          |  0  1  2  3  4  5  6  7  8  9  a  b  c  d  e  f |
 +--------+-------------------------------------------------+----------------+

@@ -257,13 +257,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tracks_are_apaches_text() {
+    fn quota_track_uses_apaches_text_format() {
         let mut track = Track::default();
         KINDS.iter().for_each(|(_, key, _)| track.put(key, -1));
         track.put(COUNT, 5);
         assert_eq!(track.to_string(), "count=5,bytes=-1=;byteHardLimit=-1;countHardLimit=-1");
         assert_eq!(Track::parse(track.to_string().as_bytes()), Ok(track));
-        let old = Track::parse(b"count=1,bytes=2").expect("of 3.4");
+        let old = Track::parse(b"count=1,bytes=2").expect("ZooKeeper 3.4 format");
         assert_eq!((old.get(COUNT), old.get(BYTES), old.get("countHardLimit")), (1, 2, -1));
         assert_eq!(old.to_string(), "count=1,bytes=2");
         assert!(Track::parse(b"count").is_err());

@@ -36,7 +36,7 @@ fn shell(form: Form) -> (Shell, Text, Text) {
 }
 
 #[test]
-fn mistakes_are_told_in_zkclis_words() {
+fn error_messages_match_zkcli() {
     let (mut shell, out, err) = shell(Form::Text);
     for (line, complaint) in [
         ("create", "create [-s] [-e] [-c] [-t ttl] path [data] [acl]\n"),
@@ -87,7 +87,7 @@ fn history_and_redo() {
 }
 
 #[test]
-fn unknown_commands_list_the_known() {
+fn unknown_command_prints_the_list_of_commands() {
     let (mut shell, _, err) = shell(Form::Text);
     shell.take_line("foo");
     assert_eq!(shell.last, Ending::Unknown);
@@ -97,13 +97,13 @@ fn unknown_commands_list_the_known() {
         assert!(complaint.contains(&format!("\t{}", command.usage())), "{}", command.name);
     }
     shell.take_line("close");
-    assert_eq!(err.take(), "\nWATCHER::\n\nWatchedEvent state:Closed type:None path:null\n", "as zkCli says it");
+    assert_eq!(err.take(), "\nWATCHER::\n\nWatchedEvent state:Closed type:None path:null\n", "same message as zkCli");
     shell.take_line("ls /");
     assert_eq!(err.take(), "Not connected\n");
 }
 
 #[test]
-fn every_command_writes_one_object() {
+fn every_command_writes_one_json_object() {
     let (mut shell, out, _) = shell(Form::Json);
     for (line, object) in [
         ("version", json!({ "command": "version", "version": env!("CARGO_PKG_VERSION") })),

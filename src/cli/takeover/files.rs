@@ -128,7 +128,7 @@ impl Target for NewFolders {
     }
 
     fn log(&mut self, name: &str) -> io::Result<Box<dyn Write>> {
-        create(self.folders.last().expect("there is at least one"), name)
+        create(self.folders.last().expect("there is at least one directory"), name)
     }
 }
 
@@ -150,15 +150,15 @@ pub(super) fn put_in_place(folders: &[PathBuf], last: Zxid) -> io::Result<()> {
     }
     let old_name = format!("{APACHE_FOLDER}.until-{:x}", last.0);
     let places: Vec<_> = folders.iter().map(|folder| folder.with_file_name(APACHE_FOLDER)).collect();
-    let sync = |place: &Path| File::open(place.parent().expect("it is in one"))?.sync_all();
+    let sync = |place: &Path| File::open(place.parent().expect("path has a parent"))?.sync_all();
     if folders.len() > 1 && places[0].exists() {
-        fs::rename(&places[0], free_name(places[0].parent().expect("it is in one"), &old_name))?;
+        fs::rename(&places[0], free_name(places[0].parent().expect("path has a parent"), &old_name))?;
         sync(&places[0])?;
     }
     for (folder, place) in folders.iter().zip(&places).rev() {
         if place.exists() {
             // Swap via `kept`: a direct swap would put the old data in `version-2.new`, which the next export deletes.
-            let kept = free_name(place.parent().expect("it is in one"), &old_name);
+            let kept = free_name(place.parent().expect("path has a parent"), &old_name);
             fs::rename(folder, &kept)?;
             exchange(&kept, place)?;
         } else {

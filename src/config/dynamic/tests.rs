@@ -40,7 +40,7 @@ fn files(cfg: &Path, data_dir: &Path, first: &Membership) -> DynamicFiles {
 }
 
 #[test]
-fn the_members_leave_zoo_cfg_and_everything_else_stays() {
+fn rewrite_moves_membership_out_of_zoo_cfg_and_keeps_other_lines() {
     let all = Erase { client: true, secure_client: false };
     let edited = edit_static(CFG.as_bytes(), Path::new("/etc/zoo.cfg.dynamic.5"), all).unwrap();
     assert_eq!(
@@ -71,7 +71,7 @@ fn saves_proposed_and_committed_configurations() {
     let next = "server.10=j:1:2:participant;0.0.0.0:9\nserver.1=a:1:2:participant;0.0.0.0:2181\n\
                 server.2=b:1:2:participant;0.0.0.0:2181\nversion=100000000";
     assert_eq!(read("zoo.cfg.dynamic.next").as_deref(), Some(next));
-    assert_eq!(read("zoo.cfg").as_deref(), Some(CFG), "nothing holds yet");
+    assert_eq!(read("zoo.cfg").as_deref(), Some(CFG), "no configuration is committed yet");
 
     files.save(&second, None).unwrap();
     assert_eq!(read("zoo.cfg.dynamic.next"), None);

@@ -61,7 +61,7 @@ fn notices(config: &Config) -> String {
 }
 
 #[test]
-fn nothing_said() {
+fn defaults_apply_without_a_configuration_file() {
     let config = load(&Source::Default, &[], &Machine::with_cores([0, 1])).unwrap();
     assert_eq!(config.client.listen.unwrap().to_string(), "127.0.0.1:2181");
     assert_eq!(config.storage.data_dir, std::env::current_dir().unwrap().join("data"));
@@ -136,7 +136,7 @@ fn defaults() {
 }
 
 #[test]
-fn every_acting_key_acts() {
+fn every_supported_key_takes_effect() {
     let zoo = with(
         "dataLogDir=DIR/log\ntickTime=100\nminSessionTimeout=300\nmaxSessionTimeout=-1\nmaxClientCnxns=7\n\
          clientPortListenBacklog=9\nmaxCnxns=8\nnio.sessionlessCnxnTimeout=500\n\
@@ -209,7 +209,7 @@ fn every_acting_key_acts() {
 }
 
 #[test]
-fn the_list_of_acting_keys_is_the_truth() {
+fn list_of_supported_keys_matches_the_keys_that_are_read() {
     with("dynamicConfigFile=DIR/members.0").file("members.0", "").load().unwrap();
     let read: Vec<_> = READ.with(|read| read.borrow().iter().copied().collect());
     let mut listed = keys::ACTS.to_vec();
@@ -218,14 +218,14 @@ fn the_list_of_acting_keys_is_the_truth() {
 }
 
 #[test]
-fn a_file_of_an_editor_on_windows() {
+fn file_with_bom_and_crlf_is_accepted() {
     let config = Zoo::new("\u{feff}dataDir=DIR\r\nclientPort=7\r\n# x\r\ntickTime = 500 \r\n").load().unwrap();
     assert_eq!((config.client.listen.unwrap().port, config.session.tick_ms), (7, 500));
     assert_eq!(notices(&config), "");
 }
 
 #[test]
-fn errors_say_where_and_what() {
+fn errors_include_location_and_cause() {
     for (text, words) in [
         ("clientPort=2181", "zoo.cfg: dataDir: is not set; set it to the folder for the data: dataDir=/var/lib/zoo"),
         ("dataDir=DIR", "zoo.cfg: clientPort: is not set, so no client could connect; set it: clientPort=2181"),
@@ -277,7 +277,7 @@ fn errors_say_where_and_what() {
 }
 
 #[test]
-fn the_last_value_counts_and_the_command_line_most() {
+fn last_value_wins_and_the_command_line_overrides_the_file() {
     let zoo = with("snapCount=5\nzookeeper.snapCount=6\n");
     assert_eq!(zoo.load().unwrap().storage.snap_count, 6);
     let config = zoo.load_with(&[("snapCount", "7"), ("zookeeper.clientPort", "9")]).unwrap();
@@ -287,7 +287,7 @@ fn the_last_value_counts_and_the_command_line_most() {
 }
 
 #[test]
-fn adjustments_are_apaches() {
+fn out_of_range_values_are_adjusted_as_in_apache() {
     let config =
         with("autopurge.snapRetainCount=1\nautopurge.purgeInterval=0\nsnapCount=1\nmaxCnxns=-4\nmaxClientCnxns=0\nforceSync=NO")
             .load()
@@ -295,7 +295,7 @@ fn adjustments_are_apaches() {
     assert_eq!(config.storage.autopurge, Autopurge { retain: 3, when: PurgeWhen::Never });
     assert_eq!(config.storage.snap_count, 2);
     assert_eq!((config.client.cnxns_max, config.client.cnxns_per_address_max), (None, None));
-    assert!(config.storage.force_sync, "only a plain no turns it off");
+    assert!(config.storage.force_sync, "only lowercase no disables forceSync");
     let notices = notices(&config);
     assert!(notices.contains("zoo.cfg:3: autopurge.snapRetainCount: must be at least 3"), "{notices}");
     assert!(notices.contains("zoo.cfg:5: snapCount: must be at least 2"), "{notices}");
@@ -307,7 +307,7 @@ fn adjustments_are_apaches() {
 }
 
 #[test]
-fn keys_without_effect_are_named_once() {
+fn ignored_keys_are_reported_once() {
     let config = with(
         "syncEnabled=false\nobserverMasterPort=9090\nleaderServes=yes\ncommitLogCount=5\nflushDelay=1\n\
          snapcount=5\nnoSuchKey=1\nfips-mode=true\nforceSync=no\nsslQuorum=true\nmetricsProvider.httpsPort=7000",
@@ -332,7 +332,7 @@ fn keys_without_effect_are_named_once() {
 }
 
 #[test]
-fn one_server_line_is_one_server() {
+fn single_server_line_runs_standalone() {
     let zoo = Zoo::new("dataDir=DIR\nserver.1=localhost:2888:3888;127.0.0.1:2345\n").file("myid", "1\n");
     let config = zoo.load().unwrap();
     assert_eq!(config.quorum, None);
@@ -354,7 +354,7 @@ fn one_server_line_is_one_server() {
 const THREE: &str = "server.1=a:2888:3888\nserver.2=b:2888:3888\nserver.3=c:2888:3888:observer\n";
 
 #[test]
-fn an_ensemble_is_read_whole() {
+fn complete_ensemble_configuration_is_loaded() {
     let zoo = with(&format!("initLimit=10\nsyncLimit=5\nlocalSessionsEnabled=true\npeerType=observer\n{THREE}"));
     fs::create_dir(zoo.dir.path().join("data")).unwrap();
     assert!(zoo.error().contains("an ensemble needs the file myid"), "{}", zoo.error());
@@ -387,7 +387,7 @@ fn member(my_id: &str, lines: &str) -> Zoo {
 }
 
 #[test]
-fn ports_that_other_machines_reach_are_known() {
+fn exposed_quorum_and_election_ports_are_detected() {
     let ports = |hosts: &str, lines: &str| {
         let members = format!("server.1={hosts}:2888:3888\nserver.2=b:2888:3888\n");
         let zoo = with(&format!("initLimit=10\nsyncLimit=5\n{members}{lines}"));
@@ -403,7 +403,7 @@ fn ports_that_other_machines_reach_are_known() {
 }
 
 #[test]
-fn the_keys_of_an_ensemble_act() {
+fn ensemble_keys_take_effect() {
     let lines = "cnxTimeout=7\nquorumCnxnTimeoutMs=8\nelectionPortBindRetry=0\nfastleader.minNotificationInterval=9\n\
                  zookeeper.fastleader.maxNotificationInterval=10\nleaderServes=no\nquorumListenOnAllIPs=true\n\
                  leaderConnectDelayDuringRetryMs=11\nleader.maxTimeToWaitForEpoch=12\ncommitLogCount=5000\n\
@@ -434,7 +434,7 @@ fn the_keys_of_an_ensemble_act() {
 }
 
 #[test]
-fn an_ensemble_that_would_be_served_wrongly_is_not_served() {
+fn unsafe_or_unsupported_ensemble_settings_are_rejected() {
     for (my_id, lines, words) in [
         ("4", "", "myid is 4, but no server.N line"),
         ("1", "sslQuorum=true", "sslQuorum: is not supported yet, so anyone"),
@@ -448,7 +448,7 @@ fn an_ensemble_that_would_be_served_wrongly_is_not_served() {
 }
 
 #[test]
-fn what_is_no_ensemble() {
+fn invalid_ensemble_configurations_are_rejected() {
     for (lines, words) in [
         (THREE, "an ensemble needs initLimit"),
         ("initLimit=1\nserver.1=a:1:2\nserver.2=b:1:2", "an ensemble needs syncLimit"),
@@ -487,7 +487,7 @@ fn a_dynamic_configuration_file() {
 }
 
 #[test]
-fn the_newest_members_are_used_from_any_file() {
+fn newest_membership_is_used_from_any_file() {
     let dynamic = |version: &str, servers: &str| (format!("data/zoo.cfg.dynamic.{version}"), servers.to_owned());
     let load = |lines: &str, files: &[(String, String)]| {
         let zoo = member("2", &format!("reconfigEnabled=true\n{lines}"));
@@ -513,16 +513,16 @@ fn the_newest_members_are_used_from_any_file() {
     let (_, _, quorum) = load("", &[next("server.2=b:1:2\nserver.4=d:1:2\nversion=7")]);
     assert_eq!((quorum.ensemble.version, quorum.last_seen.unwrap().version), (0, 7));
     let (_, _, quorum) = load("version=7", &[next("server.2=b:1:2\nserver.4=d:1:2\nversion=7")]);
-    assert_eq!(quorum.last_seen, None, "it holds");
+    assert_eq!(quorum.last_seen, None, "the proposed configuration is already active");
     // Apache's servers write the `.next` file at the start of each epoch, and may leave it behind.
     let (_, _, quorum) = load("", &[next("server.2=b:1:2\nserver.4=d:1:2\nversion=500000000")]);
-    assert_eq!(quorum.last_seen, None, "no reconfiguration made it");
+    assert_eq!(quorum.last_seen, None, "the .next file does not come from a reconfiguration");
     let (_, _, quorum) = load("version=100000000", &[next("server.2=b:1:2\nserver.4=d:1:2\nversion=500000000")]);
     assert_eq!(quorum.last_seen.unwrap().version, 0x5_0000_0000);
 }
 
 #[test]
-fn without_reconfig_enabled_the_members_of_zoo_cfg_count() {
+fn without_reconfig_enabled_membership_comes_from_zoo_cfg() {
     let zoo = member("2", "")
         .file("data/zoo.cfg.dynamic.1a", "server.1=a:1:2\nserver.2=b:1:2")
         .file("data/zoo.cfg.dynamic.next", "server.2=b:1:2\nversion=1b")
@@ -535,7 +535,7 @@ fn without_reconfig_enabled_the_members_of_zoo_cfg_count() {
 
 /// A joining server has a copy of the ensemble's data. If it ran standalone, clients could change that copy.
 #[test]
-fn a_server_that_joins_another_does_not_serve_alone() {
+fn joining_server_does_not_run_standalone() {
     let text =
         "dataDir=DIR\ninitLimit=1\nsyncLimit=1\ndynamicConfigFile=DIR/zoo.cfg.dynamic.1a\nreconfigEnabled=true\n";
     let one = "server.1=a:1:2;2181\n";
@@ -549,7 +549,7 @@ fn a_server_that_joins_another_does_not_serve_alone() {
 }
 
 #[test]
-fn a_server_that_its_configuration_does_not_name_starts_if_it_knows_itself() {
+fn non_member_starts_if_its_own_server_line_is_known() {
     let file = "server.1=a:1:2;2181\nserver.3=c:1:2;2181\n";
     let zoo = || {
         let text =
@@ -594,7 +594,7 @@ fn addresses() {
 }
 
 #[test]
-fn letters_beyond_ascii_are_latin_1_and_said_to_be() {
+fn non_ascii_bytes_are_read_as_latin_1_with_a_notice() {
     let config = with("dataLogDir=DIR/l\u{f6}g").load().unwrap();
     assert!(config.storage.data_log_dir.ends_with("l\u{c3}\u{b6}g"));
     assert!(notices(&config).contains("read as ISO-8859-1"));
@@ -612,7 +612,7 @@ fn a_link_local_address_keeps_its_zone() {
 }
 
 #[test]
-fn a_misspelt_key_that_is_needed_is_named() {
+fn misspelled_required_key_gets_a_suggestion() {
     let error = Zoo::new("datadir=DIR\nclientPort=1").error();
     assert_eq!(error, "zoo.cfg:1: dataDir: is not set; did you mean dataDir instead of datadir?");
     let error = Zoo::new("dataDir=DIR\nclientprot=1").error();

@@ -33,7 +33,7 @@ fn users(pairs: &[(&str, &str)]) -> Users {
 }
 
 #[test]
-fn nothing_is_offered_unless_it_is_asked_for() {
+fn tls_and_sasl_are_disabled_unless_configured() {
     let security = config(&[]).unwrap().security;
     assert!(security.tls.is_none() && security.sasl_users.is_none() && !security.sasl_scheme && !security.x509_scheme);
     // A key store alone opens no port.
@@ -69,7 +69,7 @@ fn users_of_the_login_configuration() {
 }
 
 #[test]
-fn login_configurations_that_cannot_be_kept() {
+fn unusable_jaas_configurations_are_rejected() {
     let key = "java.security.auth.login.config";
     assert!(error(&[(key, "/nowhere/jaas.conf")]).contains("/nowhere/jaas.conf cannot be read"));
     let (_folder, path) = jaas("Server {\n com.sun.security.auth.module.Krb5LoginModule required\n useKeyTab=true; };");
@@ -82,7 +82,7 @@ fn login_configurations_that_cannot_be_kept() {
 }
 
 #[test]
-fn enforced_schemes_have_to_be_there() {
+fn enforced_auth_schemes_must_be_configured() {
     let (_folder, path) = jaas(USERS);
     let file = ("java.security.auth.login.config", path.as_str());
     assert!(error(&[("sessionRequireClientSASLAuth", "true")]).contains("sasl is not set up"));
@@ -95,7 +95,7 @@ fn enforced_schemes_have_to_be_there() {
 }
 
 #[test]
-fn who_is_super_and_which_providers_are_strangers() {
+fn super_users_and_unknown_auth_providers_are_identified() {
     let config = config(&[
         ("superUser", "a"),
         ("superUser.2", "b"),
@@ -160,7 +160,7 @@ fn keys_that_cannot_be_used() {
 }
 
 #[test]
-fn passwords_from_files_and_types_by_name() {
+fn store_password_can_come_from_a_file_and_store_type_from_a_setting() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("password");
     fs::write(&path, "apassword\n").unwrap();
@@ -183,7 +183,7 @@ fn passwords_from_files_and_types_by_name() {
 }
 
 #[test]
-fn tls_that_cannot_be_kept() {
+fn unusable_tls_settings_are_rejected() {
     let (keys, trust) = (store("server.pem"), store("trust.pem"));
     let port = ("secureClientPort", "0");
     let keys = ("ssl.keyStore.location", keys.as_str());
@@ -241,7 +241,7 @@ fn sasl_without_users_starts_with_a_warning() {
 }
 
 #[test]
-fn the_scheme_ensemble_of_apache() {
+fn apaches_ensemble_auth_scheme_is_configurable() {
     let provider = ("authProvider.1", "org.apache.zookeeper.server.auth.EnsembleAuthenticationProvider");
     let scheme = |more: &[(&str, &str)]| {
         let config = config(more).unwrap();

@@ -18,7 +18,7 @@ fn pem(name: &str) -> Store {
 }
 
 #[test]
-fn a_key_and_its_chain_out_of_every_kind_of_store() {
+fn key_and_chain_load_from_every_store_type() {
     let wanted = &pem("server.pem").keys[0];
     assert_eq!(wanted.chain.len(), 2);
     for name in [
@@ -43,7 +43,7 @@ fn a_key_and_its_chain_out_of_every_kind_of_store() {
 }
 
 #[test]
-fn what_is_trusted() {
+fn trusted_certificates_load_from_every_store_type() {
     let wanted = decode(&file("trust.pem"), StoreType::Pem, "", Purpose::Trust).unwrap().trusted;
     assert_eq!(wanted.len(), 3);
     for name in ["trust.jks", "trust.p12"] {
@@ -62,7 +62,7 @@ fn what_is_trusted() {
 }
 
 #[test]
-fn a_wrong_password_is_told_as_such() {
+fn wrong_password_is_reported_as_a_password_error() {
     for name in ["server.p12", "server_rc2.p12", "server_keytool.jks", "server_encrypted.pem", "trust.jks", "trust.p12"]
     {
         for wrong in ["", "bpassword"] {
@@ -73,7 +73,7 @@ fn a_wrong_password_is_told_as_such() {
 }
 
 #[test]
-fn damage_is_an_error_and_never_a_panic() {
+fn corrupted_store_is_an_error_and_never_a_panic() {
     for name in ["server.p12", "server_keytool.jks", "trust.jks", "trust.p12", "server_encrypted.pem"] {
         let whole = file(name);
         for len in (0..whole.len()).step_by(7) {
@@ -98,7 +98,7 @@ fn damage_is_an_error_and_never_a_panic() {
 }
 
 #[test]
-fn types_by_name() {
+fn store_type_comes_from_the_setting_or_the_file_extension() {
     assert_eq!(StoreType::of(Some("pkcs12"), "a.jks"), Ok(StoreType::Pkcs12));
     assert_eq!(StoreType::of(Some(""), "/x.y/a.jks"), Ok(StoreType::Jks));
     assert_eq!(StoreType::of(None, "a.pem"), Ok(StoreType::Pem));

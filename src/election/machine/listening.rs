@@ -151,7 +151,7 @@ impl Election {
         let patience = Duration::from_millis(self.options.finalize_wait_ms) * PATIENCE_WAITS;
         let due = is_enough.then(|| vote_at.unwrap_or(now + patience));
         if !is_complete && due.is_none_or(|due| now < due) {
-            self.listening.as_mut().expect("it listens").vote_at = due;
+            self.listening.as_mut().expect("the server is listening").vote_at = due;
             return;
         }
         // Count data of epoch 0 too, so that a formerly standalone server wins against servers without data.

@@ -179,7 +179,7 @@ impl World {
                     self.servers[place].term += 1;
                 }
                 ElectionAction::VoterLooking(_) => {}
-                ElectionAction::MembershipSeen(seen) => panic!("nobody changed the configuration: {seen:?}"),
+                ElectionAction::MembershipSeen(seen) => panic!("unexpected configuration change: {seen:?}"),
             }
         }
     }
@@ -270,7 +270,7 @@ impl World {
             let server = &self.servers[leader];
             if !server.established {
                 let history = (server.epoch, server.zxid);
-                assert!(history >= self.kept, "{:?} leads with {history:?} behind {:?}", server.id, self.kept);
+                assert!(history >= self.kept, "{:?} leads with {history:?}, older than {:?}", server.id, self.kept);
                 let epoch = Epoch(self.servers.iter().map(|it| it.epoch.0).max().unwrap_or(0) + 1);
                 self.servers[leader].epoch = epoch;
                 self.servers[leader].zxid = Zxid::new(epoch, 1);
@@ -369,7 +369,7 @@ impl World {
         }
         assert!(
             world.is_well(),
-            "seed {seed}, {voters} voters: not well after {} s: {:?}",
+            "seed {seed}, {voters} voters: not recovered after {} s: {:?}",
             world.now / 1000,
             world.servers.iter().map(|it| (it.id.0, it.election.state(), it.election.vote())).collect::<Vec<_>>()
         );
@@ -378,7 +378,7 @@ impl World {
 }
 
 #[test]
-fn in_the_end_one_leads_and_nothing_kept_is_lost() {
+fn one_leader_is_eventually_elected_and_no_committed_history_is_lost() {
     let (mut elections, mut longest) = (0, 0);
     for seed in 1..=150 {
         let (voters, observers) = [(3, 0), (5, 1), (7, 0), (3, 2)][seed as usize % 4];
@@ -402,7 +402,7 @@ fn the_same_seed_is_the_same_run() {
 
 /// Without faults, the first election picks the best history among the servers that took part.
 #[test]
-fn the_winner_is_the_best_of_its_quorum() {
+fn the_winner_has_the_best_history_in_its_quorum() {
     for seed in 1..=200 {
         for voters in [3, 5, 7] {
             let mut world = World::new(seed, voters, 0);

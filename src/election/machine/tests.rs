@@ -75,11 +75,11 @@ fn outcome(election: &mut Election) -> Option<(i64, ServerState)> {
 use ServerState::{Following, Leading, Looking, Observing};
 
 #[test]
-fn it_begins_with_its_own_vote_told_to_all_voters() {
+fn a_server_starts_by_sending_its_own_vote_to_all_voters() {
     let mut election = Election::new(options(1, plain(3, 1)));
     assert_eq!((election.timer(), election.poll()), (None, None));
     election.handle(at(0), ServerId(2), &says(Looking, 2, 5, 1));
-    assert_eq!(election.poll(), None, "before its start it has nothing to say");
+    assert_eq!(election.poll(), None, "an election sends nothing before it starts");
 
     election.start(at(0), Zxid::new(Epoch(1), 5), Epoch(1));
     let told = actions(&mut election);
@@ -92,13 +92,13 @@ fn it_begins_with_its_own_vote_told_to_all_voters() {
 }
 
 #[test]
-fn a_better_vote_is_taken_over_and_told_and_a_worse_one_is_not() {
+fn a_better_vote_is_adopted_and_broadcast_and_a_worse_one_is_not() {
     let mut election = looking(2);
     sent(&mut election);
     election.handle(at(1), ServerId(1), &says(Looking, 1, 5, 1));
-    assert_eq!(sent(&mut election), [(1, Looking, 2, 1)], "it may have been deaf when the vote was told");
+    assert_eq!(sent(&mut election), [(1, Looking, 2, 1)], "server 1 may have missed the first vote");
     election.handle(at(1), ServerId(1), &says(Looking, 1, 5, 1));
-    assert_eq!(sent(&mut election), [], "but not twice");
+    assert_eq!(sent(&mut election), [], "the vote is resent only once");
     election.handle(at(1), ServerId(3), &says(Looking, 3, 5, 1));
     assert_eq!(sent(&mut election), [(1, Looking, 3, 1), (3, Looking, 3, 1)]);
     election.handle(at(2), ServerId(1), &says(Looking, 1, 6, 1));
@@ -106,7 +106,7 @@ fn a_better_vote_is_taken_over_and_told_and_a_worse_one_is_not() {
 }
 
 #[test]
-fn a_quorum_decides_after_the_wait() {
+fn a_quorum_decides_after_finalize_wait() {
     let mut election = looking(2);
     election.handle(at(10), ServerId(1), &says(Looking, 2, 5, 1));
     assert_eq!(election.timer(), Some(at(210)));
@@ -119,19 +119,19 @@ fn a_quorum_decides_after_the_wait() {
 
 /// A better vote that arrives during `finalizeWait` cancels the pending decision.
 #[test]
-fn a_better_vote_during_the_wait_counts() {
+fn a_better_vote_during_finalize_wait_cancels_the_decision() {
     let mut election = looking(2);
     election.handle(at(10), ServerId(1), &says(Looking, 2, 5, 1));
     election.handle(at(209), ServerId(3), &says(Looking, 3, 5, 1));
     election.tick(at(210));
-    assert_eq!(outcome(&mut election), None, "3 as a candidate needs a wait of its own");
+    assert_eq!(outcome(&mut election), None, "candidate 3 restarts finalizeWait");
     assert_eq!(election.timer(), Some(at(409)));
     election.tick(at(409));
     assert_eq!(outcome(&mut election), Some((3, Following)));
 }
 
 #[test]
-fn a_later_round_in_the_wait_that_brings_nothing_better_is_answered_after_it() {
+fn a_worse_vote_of_a_later_round_is_answered_only_after_finalize_wait() {
     let mut election = looking(2);
     election.handle(at(10), ServerId(1), &says(Looking, 2, 5, 1));
     sent(&mut election);
@@ -144,7 +144,7 @@ fn a_later_round_in_the_wait_that_brings_nothing_better_is_answered_after_it() {
 /// After a reconnect, a peer is sent this server's last message again. That message must be the election's outcome, not
 /// an earlier vote. Otherwise a peer that has lost its data could adopt a candidate that does not lead.
 #[test]
-fn all_are_told_the_outcome() {
+fn the_outcome_is_sent_to_all_voters() {
     let mut election = started(Options::new(ServerId(3), plain(3, 0)));
     assert_eq!(sent(&mut election), [(1, Looking, 3, 1), (2, Looking, 3, 1)]);
     election.handle(at(1), ServerId(1), &says(Following, 2, 0, 1));
@@ -157,7 +157,7 @@ fn all_are_told_the_outcome() {
 }
 
 #[test]
-fn with_every_reachable_voter_heard_there_is_no_wait() {
+fn finalize_wait_is_skipped_once_every_reachable_voter_has_voted() {
     let early = || started(Options::new(ServerId(2), plain(3, 0)));
     // The election waits for server 3's vote until server 3 is reported as unreachable.
     let mut election = early();
@@ -196,7 +196,7 @@ fn with_every_reachable_voter_heard_there_is_no_wait() {
 }
 
 #[test]
-fn a_larger_round_is_joined_and_the_own_vote_weighed_again() {
+fn a_server_joins_a_later_round_and_reconsiders_its_own_vote() {
     let mut election = started(options(2, plain(5, 0)));
     election.handle(at(1), ServerId(3), &says(Looking, 3, 5, 1));
     sent(&mut election);
@@ -211,20 +211,20 @@ fn a_larger_round_is_joined_and_the_own_vote_weighed_again() {
 
 /// A voter that chooses another leader during the wait no longer counts towards the quorum.
 #[test]
-fn a_quorum_that_falls_apart_in_the_wait_decides_nothing() {
+fn a_quorum_lost_during_finalize_wait_elects_no_leader() {
     let mut election = started(options(3, plain(5, 0)));
     for from in [1, 2] {
         election.handle(at(1), ServerId(from), &says(Looking, 3, 5, 1));
     }
     assert_eq!(election.timer(), Some(at(201)));
     election.handle(at(2), ServerId(1), &says(Following, 4, 5, 1));
-    assert_eq!(election.timer(), Some(at(200)), "only the next telling is left");
+    assert_eq!(election.timer(), Some(at(200)), "only the resend timer is left");
     election.tick(at(201));
     assert_eq!(outcome(&mut election), None);
 }
 
 #[test]
-fn a_laggard_is_told_and_does_not_count() {
+fn a_vote_of_an_earlier_round_is_answered_but_not_counted() {
     let mut election = looking(2);
     election.handle(at(1), ServerId(1), &says(Looking, 1, 5, 7));
     sent(&mut election);
@@ -271,7 +271,7 @@ fn two_looking_servers_do_not_answer_each_other_forever() {
 }
 
 #[test]
-fn a_laggard_is_told_again_when_it_may_not_have_listened() {
+fn a_lagging_peer_is_answered_again_after_a_new_round_or_reconnect() {
     let mut election = looking(2);
     election.start(at(1), Zxid::new(Epoch(1), 5), Epoch(1));
     election.start(at(2), Zxid::new(Epoch(1), 5), Epoch(1));
@@ -280,17 +280,17 @@ fn a_laggard_is_told_again_when_it_may_not_have_listened() {
         election.handle(at(3), ServerId(1), &says(Looking, 1, 5, round));
         sent(&mut election).len()
     };
-    assert_eq!([tell(1), tell(1), tell(2)], [1, 0, 1], "its next round is news");
+    assert_eq!([tell(1), tell(1), tell(2)], [1, 0, 1], "a peer is answered once per round");
     sent(&mut election);
     election.disconnected(at(4), ServerId(1));
     election.connected(at(4), ServerId(1));
     sent(&mut election);
     election.handle(at(5), ServerId(1), &says(Looking, 1, 5, 2));
-    assert_eq!(sent(&mut election), [(1, Looking, 2, 3)], "it may be another process");
+    assert_eq!(sent(&mut election), [(1, Looking, 2, 3)], "the peer may have restarted");
 }
 
 #[test]
-fn what_was_about_to_be_decided_is_not_while_it_abstains() {
+fn abstaining_cancels_a_pending_decision() {
     let mut election = started(Options { decide_early: true, ..options(1, plain(1, 0)) });
     election.abstain();
     assert!(!election.turn_ended());
@@ -298,14 +298,14 @@ fn what_was_about_to_be_decided_is_not_while_it_abstains() {
 }
 
 #[test]
-fn a_server_that_lost_its_data_believes_nobody_and_is_not_believed_2325() {
+fn a_server_that_lost_its_data_counts_no_votes_and_its_vote_is_ignored_2325() {
     let mut election = Election::new(options(2, plain(3, 0)));
     election.start(at(0), Zxid(-1), Epoch(0));
     for from in [1, 3] {
         election.handle(at(1), ServerId(from), &says(Looking, 3, 5, 1));
     }
     assert!(election.votes().is_empty());
-    assert_eq!(election.timer(), Some(at(200)), "no quorum, so it waits only to tell again");
+    assert_eq!(election.timer(), Some(at(200)), "no quorum, so only the resend timer is set");
     // The server may still join a leader that the others follow.
     election.handle(at(2), ServerId(1), &says(Following, 3, 5, 1));
     election.handle(at(2), ServerId(3), &says(Leading, 3, 5, 1));
@@ -327,12 +327,12 @@ fn a_candidate_or_sender_that_may_not_vote_does_not_count() {
         election.handle(at(1), ServerId(from), &observer);
         assert_eq!(sent(&mut election), [(from, Looking, 2, 1)]);
         election.handle(at(1), ServerId(from), &says(Leading, 4, 5, 1));
-        assert_eq!(sent(&mut election), [], "only who looks is answered");
+        assert_eq!(sent(&mut election), [], "only looking peers are answered");
     }
     election.handle(at(1), ServerId(3), &says(Looking, 4, 900, 50));
     assert_eq!((election.round(), election.vote().leader), (1, ServerId(2)));
     election.handle(at(1), ServerId(2), &says(Looking, 3, 900, 50));
-    assert_eq!(election.round(), 1, "it does not listen to itself");
+    assert_eq!(election.round(), 1, "a server ignores notifications with its own id");
     election.handle(at(1), ServerId(3), &says(Observing, 3, 900, 50));
     assert_eq!(election.round(), 1);
 }
@@ -373,7 +373,7 @@ fn an_observer_votes_for_nobody_and_follows_the_quorum() {
 }
 
 #[test]
-fn who_is_not_looking_answers_those_who_are() {
+fn a_server_that_has_decided_answers_looking_peers() {
     for (my_id, role) in [(3, Leading), (2, Following), (4, Observing)] {
         let mut election = looking(my_id);
         for from in [1, 2, 3].into_iter().filter(|id| *id != my_id) {
@@ -392,7 +392,7 @@ fn who_is_not_looking_answers_those_who_are() {
 
 /// ZOOKEEPER-3109: a leader learns at once that a voter has left, and can limit its wait for a quorum.
 #[test]
-fn a_leader_hears_of_voters_that_look_3109() {
+fn a_leader_is_notified_of_looking_voters_3109() {
     let mut election = looking(3);
     election.handle(at(1), ServerId(1), &says(Looking, 3, 5, 1));
     election.tick(at(201));
@@ -406,12 +406,12 @@ fn a_leader_hears_of_voters_that_look_3109() {
 }
 
 #[test]
-fn joining_needs_a_quorum_and_the_leaders_own_word() {
+fn joining_needs_a_quorum_and_the_leaders_own_confirmation() {
     // There are 5 voters. Server 1 is looking in round 1, and the others chose their leader in round 9.
     let mut election = started(options(1, plain(5, 0)));
     for from in [2, 3, 4] {
         election.handle(at(1), ServerId(from), &says(Following, 5, 9, 9));
-        assert_eq!(outcome(&mut election), None, "5 itself has not said that it leads");
+        assert_eq!(outcome(&mut election), None, "server 5 has not confirmed that it leads");
     }
     election.handle(at(1), ServerId(5), &says(Following, 5, 9, 9));
     assert_eq!(outcome(&mut election), None, "5 follows");
@@ -428,7 +428,7 @@ fn joining_needs_a_quorum_and_the_leaders_own_word() {
 
 /// Votes of the same round count together whether their senders still look or not.
 #[test]
-fn votes_of_the_same_round_count_with_those_that_decided() {
+fn looking_and_decided_votes_of_the_same_round_count_together() {
     let mut election = started(options(1, plain(5, 0)));
     election.handle(at(1), ServerId(2), &says(Looking, 5, 9, 1));
     election.handle(at(1), ServerId(5), &says(Leading, 5, 9, 1));
@@ -481,12 +481,12 @@ fn the_established_epoch_is_reported_1732() {
 }
 
 #[test]
-fn if_all_say_that_this_server_leads_it_does_in_their_round() {
+fn a_server_leads_if_its_peers_follow_it_in_its_current_round() {
     let mut election = looking(3);
     for from in [1, 2] {
         election.handle(at(1), ServerId(from), &says(Following, 3, 5, 9));
     }
-    assert_eq!(outcome(&mut election), None, "they follow what it was in another round");
+    assert_eq!(outcome(&mut election), None, "the peers follow this server in a different round");
     for from in [1, 2] {
         election.handle(at(1), ServerId(from), &says(Following, 3, 5, 1));
     }
@@ -494,13 +494,13 @@ fn if_all_say_that_this_server_leads_it_does_in_their_round() {
 }
 
 #[test]
-fn a_vote_is_told_again_less_and_less_often() {
+fn a_vote_is_resent_with_exponential_backoff() {
     let mut election = looking(2);
     sent(&mut election);
     let mut now = 0;
     let mut waits = Vec::new();
     for _ in 0..11 {
-        let Some(next) = election.timer() else { panic!("it still looks") };
+        let Some(next) = election.timer() else { panic!("a looking server must have a timer") };
         waits.push(next.as_millis() - now);
         now = next.as_millis();
         election.tick(next);
@@ -515,7 +515,7 @@ fn a_vote_is_told_again_less_and_less_often() {
 /// A server that hears of a leader asks again soon. With the normal backoff, an observer that started looking long
 /// before a leader existed would wait a minute to ask again. A mixed-ensemble test found this.
 #[test]
-fn who_hears_of_a_leader_asks_again_soon() {
+fn a_server_resends_its_vote_soon_after_a_peer_reports_a_leader() {
     let mut election = looking(1);
     while election.timer() < Some(at(100_000)) {
         let due = election.timer().unwrap();
@@ -523,12 +523,12 @@ fn who_hears_of_a_leader_asks_again_soon() {
     }
     let now = at(52_000);
     election.handle(now, ServerId(2), &says(Following, 3, 5, 7));
-    assert_eq!(outcome(&mut election), None, "one is no quorum");
+    assert_eq!(outcome(&mut election), None, "one follower is not a quorum");
     assert_eq!(election.timer(), Some(at(53_000)));
 }
 
 #[test]
-fn the_newest_message_to_a_peer_takes_the_place_of_the_older() {
+fn the_newest_message_to_a_peer_replaces_the_queued_one() {
     let mut election = looking(1);
     election.handle(at(1), ServerId(2), &says(Looking, 2, 5, 1));
     election.handle(at(1), ServerId(3), &says(Looking, 3, 5, 1));
@@ -540,7 +540,7 @@ fn the_newest_message_to_a_peer_takes_the_place_of_the_older() {
 }
 
 #[test]
-fn a_connection_that_comes_back_brings_the_vote() {
+fn the_vote_is_resent_when_a_voter_reconnects() {
     let mut election = looking(1);
     sent(&mut election);
     election.connected(at(1), ServerId(3));
@@ -560,7 +560,7 @@ fn a_single_voter_elects_itself() {
 }
 
 #[test]
-fn zk3829_zk2212_a_newer_configuration_is_taken_over_only_while_looking_and_only_with_reconfig() {
+fn zk3829_zk2212_a_newer_configuration_is_adopted_only_while_looking_and_only_with_reconfig() {
     let newer = |text: &str| Notification { config: Some(text.to_owned()), ..says(Looking, 3, 9, 4) };
     let four = "server.1=h1:2888:3888\nserver.2=h2:2888:3888\nserver.3=h3:2888:3888\nserver.5=h5:2888:3888\nversion=9";
     let seen = |election: &mut Election| {
@@ -603,13 +603,13 @@ fn zk3829_zk2212_a_newer_configuration_is_taken_over_only_while_looking_and_only
     election.tick(at(201));
     actions(&mut election);
     election.handle(at(300), ServerId(3), &newer(four));
-    assert!(!seen(&mut election), "who has a leader gets configurations from it");
+    assert!(!seen(&mut election), "a server that has decided ignores configurations in votes");
 }
 
 /// Configuration versions are zxids and never decrease. If a server adopted the highest possible version, no leader
 /// could create a newer one.
 #[test]
-fn one_vote_does_not_bring_a_configuration_that_no_leader_can_replace() {
+fn a_configuration_with_an_implausible_version_is_not_adopted_from_a_vote() {
     let version = |epoch: u32| Zxid::new(Epoch(epoch), 1).0;
     let takes = |own: u32, version: i64| {
         let mut election = Election::new(Options { reconfig_enabled: true, ..options(1, plain(3, 1)) });
@@ -638,7 +638,7 @@ fn the_leaders_epoch_is_known_if_a_quorum_reports_it() {
             ElectionAction::Elected(outcome) => Some(outcome.reported_epoch),
             _ => None,
         });
-        elected.expect("it has a leader")
+        elected.expect("a leader is elected")
     };
     assert_eq!(reported(&[(2, Following, 70_000, 2), (3, Leading, 70_000, 2)]), Epoch(70_000));
     assert_eq!(reported(&[(2, Following, 7, 2), (3, Leading, 70_000, 0)]), Epoch(7), "the lowest counts");
@@ -646,7 +646,7 @@ fn the_leaders_epoch_is_known_if_a_quorum_reports_it() {
 }
 
 #[test]
-fn with_a_proposed_configuration_both_have_to_agree() {
+fn an_election_needs_both_quorums_until_the_proposed_configuration_commits() {
     let next = members("server.1=h1:2888:3888\nserver.4=h4:2888:3888\nserver.5=h5:2888:3888\nversion=9");
     let mut election = started(options(1, plain(3, 0)));
     election.set_membership(at(0), plain(3, 0), Some(Arc::clone(&next)));
@@ -677,7 +677,7 @@ fn no_round_number_is_too_large() {
 }
 
 #[test]
-fn who_is_designated_is_followed_without_an_election_and_may_fail() {
+fn a_designated_leader_needs_no_election_unless_it_fails() {
     for (my_id, leader, role) in [(1, 3, Following), (3, 3, Leading), (4, 3, Observing)] {
         let mut election = looking(my_id);
         election.poll();
@@ -687,7 +687,7 @@ fn who_is_designated_is_followed_without_an_election_and_may_fail() {
             ElectionAction::Elected(outcome) => Some(outcome),
             _ => None,
         });
-        let outcome = outcome.expect("it is decided");
+        let outcome = outcome.expect("the election is decided");
         assert_eq!((outcome.leader, outcome.role, outcome.vote.zxid), (ServerId(leader), role, Zxid::new(Epoch(1), 9)));
         // The reply to a looking peer carries this server's new role and the leader's established epoch.
         election.established(Epoch(2));
@@ -749,14 +749,14 @@ fn an_observer_counts_if_the_proposed_configuration_gives_it_a_vote() {
     actions(&mut observer);
     observer.handle(at(1), ServerId(1), &says(Looking, 1, 5, 1));
     assert!(observer.turn_ended());
-    assert_eq!(sent(&mut observer), [(1, Observing, 1, 1)], "this takes the place of its vote");
+    assert_eq!(sent(&mut observer), [(1, Observing, 1, 1)], "the observer sends its outcome instead of a vote");
 
     let mut election = Election::new(options(1, plain(1, 1)));
     election.set_membership(at(0), plain(1, 1), Some(members("server.1=h1:1:2\nserver.2=h2:1:2\nversion=9")));
     election.start(at(0), Zxid::new(Epoch(1), 5), Epoch(1));
     election.handle(at(1), ServerId(2), &says(Observing, 1, 5, 0));
     election.tick(at(201));
-    assert_eq!(outcome(&mut election), None, "it is of an earlier round");
+    assert_eq!(outcome(&mut election), None, "the observer's vote is from an earlier round");
     election.handle(at(202), ServerId(2), &says(Observing, 1, 5, 1));
     election.tick(at(402));
     assert_eq!(outcome(&mut election), Some((1, Leading)));
@@ -765,7 +765,7 @@ fn an_observer_counts_if_the_proposed_configuration_gives_it_a_vote() {
 /// A joining server starts without a candidate. An Apache server drops a vote that has no candidate, and so never
 /// learns the joining server's round. The joining server therefore adopts a candidate even from an earlier round.
 #[test]
-fn a_joining_server_takes_the_first_candidate_even_of_an_earlier_round() {
+fn a_joining_server_adopts_the_first_candidate_even_of_an_earlier_round() {
     let mut election = growing(2);
     election.start(at(1), Zxid::new(Epoch(1), 5), Epoch(1));
     actions(&mut election);
@@ -780,7 +780,7 @@ fn a_joining_server_is_a_candidate_only_if_its_history_is_longer() {
     let mut election = growing(2);
     assert_eq!(election.vote().leader, ServerId(i64::MIN));
     election.handle(at(1), ServerId(1), &says(Looking, 1, 4, 1));
-    assert_eq!(sent(&mut election), [(1, Looking, 1, 1)], "it may not be needed");
+    assert_eq!(sent(&mut election), [(1, Looking, 1, 1)], "server 1 may win without a new candidate");
     election.start(at(2), Zxid::new(Epoch(1), 5), Epoch(1));
     actions(&mut election);
     election.handle(at(3), ServerId(1), &says(Looking, 1, 4, 2));
@@ -820,35 +820,35 @@ fn candidate(election: &Election) -> (i64, Zxid) {
 }
 
 #[test]
-fn an_empty_server_votes_when_a_quorum_knows_of_no_data() {
+fn an_empty_server_votes_when_a_quorum_reports_no_data() {
     for is_listening in [true, false] {
         let mut election = empty(1, 5, false);
-        assert_eq!(candidate(&election), (1, LOST), "nobody counts it");
+        assert_eq!(candidate(&election), (1, LOST), "a listening server's vote does not count");
         sent(&mut election);
         election.handle(at(1), ServerId(2), &says_empty(2, is_listening));
         assert_eq!(candidate(&election), (1, LOST), "two of five are no quorum");
-        assert_eq!(sent(&mut election).len(), 1, "the other may not know that it is here");
+        assert_eq!(sent(&mut election).len(), 1, "the listening server announces itself to the peer");
         election.handle(at(2), ServerId(2), &says_empty(2, is_listening));
-        assert_eq!(sent(&mut election), [], "two that listen do not answer each other for ever");
+        assert_eq!(sent(&mut election), [], "listening servers must not answer each other forever");
         election.handle(at(3), ServerId(3), &says_empty(3, is_listening));
         assert_eq!(candidate(&election), (1, LOST), "the others may start later, with data");
         sent(&mut election);
         let mut last = 0;
         while candidate(&election) == (1, LOST) {
-            let due = election.timer().expect("it looks").0 / MS;
+            let due = election.timer().expect("a looking server has a timer").0 / MS;
             assert!(due > last && due <= 2003, "{due}");
             election.tick(at(due));
             last = due;
         }
         assert_eq!((last, candidate(&election)), (2003, (1, Zxid::ZERO)));
-        assert_eq!(sent(&mut election).len(), 4, "all are told its vote");
+        assert_eq!(sent(&mut election).len(), 4, "the vote is sent to all voters");
     }
 }
 
 /// The first leader of a new ensemble steps down before any write, while the third server is down. Its epoch is not
 /// evidence of lost data, so the listening server may vote.
 #[test]
-fn a_leader_that_came_to_nothing_is_no_history() {
+fn a_leader_that_wrote_nothing_is_not_evidence_of_lost_data() {
     let mut election = Election::new(options(1, plain(3, 0)));
     election.listen(at(0), Zxid::ZERO, [Epoch(0), Epoch(1)], false);
     for (state, peer_epoch) in [(Leading, 0), (Looking, 1)] {
@@ -867,14 +867,14 @@ fn a_leader_that_came_to_nothing_is_no_history() {
 }
 
 #[test]
-fn data_of_a_server_that_stood_alone_makes_no_ensemble() {
+fn empty_servers_vote_for_a_former_standalone_server_with_data() {
     let mut election = empty(1, 3, false);
     let alone = Notification { zxid: Zxid(0x65), peer_epoch: 0, ..says(Looking, 2, 0, 1) };
     election.handle(at(1), ServerId(2), &alone);
     election.handle(at(1), ServerId(3), &says_empty(3, true));
-    assert_eq!(candidate(&election), (2, Zxid(0x65)), "all have answered: data of one are better than none");
+    assert_eq!(candidate(&election), (2, Zxid(0x65)), "all have answered, and only server 2 has data");
     election.handle(at(2), ServerId(2), &Notification { election_epoch: election.round(), ..alone });
-    assert_eq!(candidate(&election), (2, Zxid(0x65)), "it has the best history");
+    assert_eq!(candidate(&election), (2, Zxid(0x65)), "server 2 has the best history");
 }
 
 #[test]
@@ -887,28 +887,28 @@ fn zookeeper_2325_a_wiped_server_elects_no_leader_that_may_lack_its_lost_writes(
     election.handle(at(3), ServerId(3), &says(Looking, 3, 9, 1));
     assert_eq!(candidate(&election), (1, LOST));
     election.handle(at(4), ServerId(2), &says(Looking, 2, 5, 1));
-    assert_eq!(candidate(&election).0, 3, "all have answered: it votes for the best of them");
+    assert_eq!(candidate(&election).0, 3, "all have answered, so the best history gets the vote");
     // In later rounds too, the server never votes for a shorter history.
     let round = election.round();
     election.handle(at(5), ServerId(2), &says(Looking, 2, 5, round + 4));
     assert_eq!((candidate(&election).0, election.round()), (3, round + 4));
     election.handle(at(6), ServerId(2), &says(Looking, 2, 10, round + 4));
-    assert_eq!(candidate(&election).0, 2, "but one with more has");
+    assert_eq!(candidate(&election).0, 2, "a longer history gets the vote");
 }
 
 #[test]
-fn a_wiped_server_follows_a_leader_that_the_others_have() {
+fn a_wiped_server_follows_an_existing_leader() {
     let mut election = empty(1, 3, false);
     election.handle(at(1), ServerId(2), &says(Following, 3, 5, 4));
     assert_eq!(outcome(&mut election), None);
     election.handle(at(2), ServerId(3), &says(Leading, 3, 5, 4));
     assert_eq!(outcome(&mut election), Some((3, Following)));
     election.handle(at(3), ServerId(2), &says(Looking, 2, 5, 5));
-    assert_eq!(sent(&mut election), [(2, Following, 3, 4)], "it answers those that look from now on");
+    assert_eq!(sent(&mut election), [(2, Following, 3, 4)], "the follower now answers looking peers");
 }
 
 #[test]
-fn a_server_that_knows_of_data_waits_for_all() {
+fn an_empty_server_that_knows_data_existed_waits_for_all_voters() {
     let mut election = empty(1, 3, true);
     election.handle(at(1), ServerId(2), &says_empty(2, true));
     assert_eq!(candidate(&election), (1, LOST));
@@ -916,11 +916,11 @@ fn a_server_that_knows_of_data_waits_for_all() {
     election.handle(at(2), ServerId(3), &says(Looking, 1, 9, 1));
     assert_eq!(candidate(&election), (1, LOST));
     election.handle(at(3), ServerId(3), &says_empty(3, true));
-    assert_eq!(candidate(&election), (1, Zxid::ZERO), "nobody has anything");
+    assert_eq!(candidate(&election), (1, Zxid::ZERO), "no server has data");
 }
 
 #[test]
-fn a_server_alone_waits_for_nobody() {
+fn an_empty_single_voter_elects_itself() {
     let mut election = empty(1, 1, false);
     election.tick(at(200));
     assert_eq!(outcome(&mut election), Some((1, Leading)));
@@ -928,7 +928,7 @@ fn a_server_alone_waits_for_nobody() {
 
 /// The server lost its disk, including its dynamic configuration file. Its zoo.cfg dates from before it became a voter.
 #[test]
-fn a_wiped_server_listens_when_it_hears_that_it_has_a_vote() {
+fn a_wiped_server_that_becomes_a_voter_waits_for_all_voters() {
     let newer =
         "server.1=h1:1:2\nserver.2=h2:1:2\nserver.3=h3:1:2\nserver.4=h4:1:2\nserver.5=h5:1:2\nversion=200000000";
     let told = |election: &mut Election| {
@@ -944,7 +944,7 @@ fn a_wiped_server_listens_when_it_hears_that_it_has_a_vote() {
         election.handle(at(2), ServerId(1), &says(Looking, 1, 5, round));
         election.handle(at(2), ServerId(2), &says(Looking, 1, 5, round));
         election.tick(at(5000));
-        assert_eq!(outcome(&mut election), None, "3 and 5 may have more");
+        assert_eq!(outcome(&mut election), None, "servers 3 and 5 may have longer histories");
         assert!(!election.votes().contains_key(&ServerId(4)));
         election.handle(at(5001), ServerId(3), &says(Looking, 3, 9, round));
         election.handle(at(5001), ServerId(5), &says(Looking, 1, 5, round));
@@ -978,7 +978,7 @@ fn an_observer_without_data_counts_the_votes_of_others() {
 /// A server can have the best history although its data is marked as possibly incomplete. This happens if the server
 /// crashed after receiving the leader's state, but before clearing that mark.
 #[test]
-fn a_server_in_doubt_votes_for_itself_if_it_has_the_best_history() {
+fn a_server_with_possibly_incomplete_data_votes_for_itself_if_it_has_the_best_history() {
     let mut election = Election::new(options(1, plain(3, 0)));
     election.listen(at(0), Zxid::new(Epoch(1), 9), [Epoch(1); 2], true);
     election.handle(at(1), ServerId(2), &says(Looking, 2, 5, 1));

@@ -149,7 +149,7 @@ fn a_member_is_down_only_with_proof() {
     let missed = |miss| Finding::Missed(miss, address.clone());
     assert_eq!(state(Finding::Nothing, &[]).0, Role::Unknown);
     assert_eq!(state(missed(Miss::Refused), &[]).0, Role::Down);
-    assert_eq!(state(missed(Miss::Refused), &[ServerId(3)]).0, Role::Unknown, "it has returned since the probe");
+    assert_eq!(state(missed(Miss::Refused), &[ServerId(3)]).0, Role::Unknown, "the member reconnected");
     assert_eq!(state(missed(Miss::Silent), &[ServerId(3)]).0, Role::Unresponsive);
     let report = Report::from_srvr("Zookeeper version: 3.8.0-x, built\nZxid: 0x100000004\nMode: follower\n").unwrap();
     assert_eq!(state(Finding::Answered(report.into(), Endpoint::Client(address)), &[]), (Role::Follower, Some(5)));
@@ -157,7 +157,7 @@ fn a_member_is_down_only_with_proof() {
 }
 
 #[test]
-fn srvr_tells_this_server_from_apache() {
+fn srvr_distinguishes_this_server_from_apache() {
     use crate::admin::version::{VERSION, full_version};
 
     let version = |line: &str| Report::from_srvr(&format!("Zookeeper version: {line}\nMode: leader\n"))?.version;
@@ -205,7 +205,7 @@ fn the_tree_is_only_as_reachable_as_the_client_port() {
     assert_eq!(identities("10.0.0.1", "10.0.0.9", "10.0.0.1", false), remote);
     assert_eq!(identities("127.0.0.1", "10.0.0.9", "10.0.0.1", false), None);
     assert_eq!(identities("192.168.0.1", "10.0.0.9", "10.0.0.1", false), None);
-    assert_eq!(identities("::", "127.0.0.1", "127.0.0.1", true), Some(Vec::new()), "a proxy lends no identity");
+    assert_eq!(identities("::", "127.0.0.1", "127.0.0.1", true), Some(Vec::new()), "no identity via a proxy");
 }
 
 #[test]

@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn javas_client_is_believed_and_answered_as_by_java() {
+    fn a_java_client_is_authenticated_and_gets_the_same_response_as_from_java() {
         let token = b"rspauth=3a0c75b3f8111f7402cdfcf14197750e".to_vec();
         let proved = Ok(Step::Proved { user: "jack".to_owned(), token });
         assert_eq!(java(JAVA), proved);
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_as_agreed_is_refused() {
+    fn malformed_or_mismatched_responses_are_rejected() {
         use Refused::{Malformed, Mismatch, Missing, WrongPassword};
         for (from, to, refused) in [
             ("\"jack\"", "\"jill\"", WrongPassword),
@@ -392,14 +392,14 @@ mod tests {
     }
 
     #[test]
-    fn an_exchange_is_had_once() {
+    fn an_exchange_cannot_be_reused() {
         let mut exchange = DigestMd5::default();
         let first = challenge(&mut exchange);
         assert!(first.starts_with(b"realm=\"zk-sasl-md5\",nonce=\"0707"), "{first:?}");
         let right = answer(&first, "jack", "pw", None);
         let proved = exchange.take(&right, &users(), || unreachable!("no second challenge"));
         assert!(matches!(proved, Ok(Step::Proved { user, .. }) if user == "jack"));
-        assert_eq!(exchange.take(b"", &users(), || [0; NONCE_BYTES]), Err(Refused::Over), "not even from the start");
+        assert_eq!(exchange.take(b"", &users(), || [0; NONCE_BYTES]), Err(Refused::Over), "no restart is allowed");
         assert_eq!(exchange.take(&right, &users(), || [0; NONCE_BYTES]), Err(Refused::Over));
         // After a failure the client cannot retry with the same nonce.
         let mut exchange = DigestMd5::default();
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_passwords_of_any_letters() {
+    fn names_and_passwords_may_contain_non_ascii_characters() {
         for (user, password) in [("bj\u{f6}rn", "\u{20ac}"), ("q\"uo\\te", "x")] {
             let mut exchange = DigestMd5::default();
             let first = challenge(&mut exchange);
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authzid_makes_nobody_else() {
+    fn an_authzid_does_not_change_the_authenticated_user() {
         let mut exchange = DigestMd5::default();
         let first = challenge(&mut exchange);
         let response = answer(&first, "jack", "pw", Some("super"));

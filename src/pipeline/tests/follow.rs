@@ -12,7 +12,7 @@ fn follower(options: &Options) -> Pipeline {
     let tree = Tree::new(tree::Options { owners: options.owners(), hash_seed: 99, ..tree::Options::default() });
     let mut pipeline =
         Pipeline::new(options.clone(), tree, Sessions::new(2000, first_id(ServerId(2), NOW)), Zxid::ZERO);
-    pipeline.join(member().expect("it is one"));
+    pipeline.join(member().expect("the member options are set"));
     pipeline
 }
 
@@ -70,7 +70,7 @@ impl Servers {
         bench.pipeline.ensemble = member();
         let (mut of_bench, mut leader, mut of_leader) = (follower(options), follower(options), follower(options));
         for pipeline in [&mut of_bench, &mut leader, &mut of_leader] {
-            pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("a record that can be followed");
+            pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("the record applies");
         }
         leader.begin_epoch(Epoch(1), MONO);
         Self { bench, leader, of_bench, of_leader }
@@ -88,7 +88,7 @@ impl Servers {
         assert!(self.leader.process_forwarded(NOW, MONO, &request, &mut sink).logged);
         assert_eq!(led, log, "createSession");
         for pipeline in [&mut self.of_bench, &mut self.of_leader] {
-            let followed = pipeline.follow(MONO, &log, &mut changes).expect("a record that can be followed");
+            let followed = pipeline.follow(MONO, &log, &mut changes).expect("the record applies");
             assert_eq!(followed.created(), Some(created));
         }
         created.session
@@ -130,8 +130,7 @@ impl Servers {
             assert_eq!(led, outcome.log, "{op}");
             assert_same_changes(&led_changes, &outcome.changes);
             let (mut changes, mut answer) = (Vec::new(), Vec::new());
-            let followed =
-                self.of_bench.follow(MONO, &outcome.log, &mut changes).expect("a record that can be followed");
+            let followed = self.of_bench.follow(MONO, &outcome.log, &mut changes).expect("the record applies");
             assert!(followed.digest_ok && awaiting.is_for(&followed.header));
             let answered = answer_of(&followed, &awaiting, &mut answer);
             assert_eq!((answered.err, answered.close), (outcome.done.err, outcome.done.close), "{op}");
@@ -145,7 +144,7 @@ impl Servers {
         }
         if forwarded.logged {
             let (mut changes, mut answer) = (Vec::new(), Vec::new());
-            let followed = self.of_leader.follow(MONO, &led, &mut changes).expect("a record that can be followed");
+            let followed = self.of_leader.follow(MONO, &led, &mut changes).expect("the record applies");
             assert!(followed.digest_ok && awaiting.is_for(&followed.header));
             let answered = answer_of(&followed, &awaiting, &mut answer);
             if !outcome.done.logged {
@@ -153,7 +152,7 @@ impl Servers {
                 assert!(is_live || op == OpCode::CLOSE_SESSION);
                 assert_eq!(answered.err, outcome.done.err, "{op}");
                 // Only the leader logged a record: an error transaction, which changes nothing but the zxid.
-                self.of_bench.follow(MONO, &led, &mut changes).expect("a record that can be followed");
+                self.of_bench.follow(MONO, &led, &mut changes).expect("the record applies");
                 let header = TxnRecord::decode(&led).expect("a record").header;
                 assert_eq!(header.op, OpCode::ERROR);
                 self.bench.pipeline.tree.apply(&header, &Txn::Error { err: answered.err }, &mut changes);
@@ -186,7 +185,7 @@ fn assert_bound_is_tight(op: OpCode, record: &[u8], bound: usize) {
     };
     // The bound may also count a sequence number, a TTL, identities or a duplicate ACL entry that the record lacks.
     let slack = bound - record.len();
-    assert!(ops == 0 || slack <= 4 + 80 * ops, "{op}: {slack} bytes of room too much");
+    assert!(ops == 0 || slack <= 4 + 80 * ops, "{op}: the bound is {slack} bytes too large");
 }
 
 fn run(seed: u64, steps: usize, counts: &mut Counts) {
@@ -220,7 +219,7 @@ fn run(seed: u64, steps: usize, counts: &mut Counts) {
 }
 
 #[test]
-fn whoever_follows_has_the_same_state_and_gives_the_same_answers() {
+fn a_follower_has_the_same_state_and_responses_as_the_leader() {
     let mut counts = Counts::default();
     for seed in 1..=24 {
         run(seed, 1500, &mut counts);
@@ -231,11 +230,11 @@ fn whoever_follows_has_the_same_state_and_gives_the_same_answers() {
 }
 
 #[test]
-fn what_cannot_be_followed_changes_nothing() {
+fn an_undecodable_or_out_of_order_record_changes_nothing() {
     let mut bench = Bench::new();
     let mut pipeline = follower(&Options::default());
     let mut changes = Vec::new();
-    pipeline.follow(MONO, &first_record(&bench), &mut changes).expect("a record that can be followed");
+    pipeline.follow(MONO, &first_record(&bench), &mut changes).expect("the record applies");
     let outcome = bench.create("/a", 0);
     let before = pipeline.view().digest();
     for cut in [0, 10, 32, 40] {
@@ -248,17 +247,17 @@ fn what_cannot_be_followed_changes_nothing() {
     assert_eq!(error, FollowError::Undecodable { zxid: Zxid(2), error: DecodeError::BadType(77) });
     assert_eq!((pipeline.zxid(), pipeline.view().digest(), changes.len()), (Zxid(1), before, 0));
 
-    pipeline.follow(MONO, &outcome.log, &mut changes).expect("it is whole");
+    pipeline.follow(MONO, &outcome.log, &mut changes).expect("the complete record applies");
     let error = pipeline.follow(MONO, &outcome.log, &mut changes).expect_err("a second time");
     assert_eq!(error, FollowError::OutOfOrder { zxid: Zxid(2), last: Zxid(2) });
     assert_eq!(pipeline.view().digest(), bench.pipeline.view().digest());
 }
 
 #[test]
-fn apaches_leader_gives_no_zxid_to_what_it_cannot_read() {
+fn an_apache_leaders_marshalling_error_without_a_new_zxid_is_accepted() {
     let bench = Bench::new();
     let mut pipeline = follower(&Options::default());
-    pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("a record that can be followed");
+    pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("the record applies");
     let header = TxnHeader { session: bench.session, cxid: 7, zxid: Zxid(1), time: NOW, op: OpCode::ERROR };
     let record = record(header, Txn::Error { err: ErrorCode::MARSHALLING_ERROR });
     let followed = pipeline.follow(MONO, &record, &mut Vec::new()).expect("an error without a zxid of its own");
@@ -272,15 +271,15 @@ fn apaches_leader_gives_no_zxid_to_what_it_cannot_read() {
 /// An Apache leader's snapshot may include effects of transactions after its zxid. Digest mismatches are ignored until
 /// those transactions have been applied.
 #[test]
-fn a_fuzzy_state_is_not_compared_until_it_is_whole() {
+fn digests_are_not_compared_while_the_state_is_fuzzy() {
     let mut bench = Bench::new();
     let mut pipeline = follower(&Options::default());
-    pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("a record that can be followed");
+    pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("the record applies");
     // Make the digests differ: the follower does not receive this record.
     bench.create("/missing", 0);
     pipeline.begin_fuzzy();
     let is_ok = |pipeline: &mut Pipeline, log: &[u8]| {
-        pipeline.follow(MONO, log, &mut Vec::new()).expect("a record that can be followed").digest_ok
+        pipeline.follow(MONO, log, &mut Vec::new()).expect("the record applies").digest_ok
     };
     assert!(is_ok(&mut pipeline, &bench.create("/a", 0).log));
     assert_eq!(pipeline.digest_mismatches(), 0);
@@ -294,9 +293,9 @@ fn a_fuzzy_state_is_not_compared_until_it_is_whole() {
 fn zookeeper_2846_data_tree_compare_digest() {
     let mut bench = Bench::new();
     let mut pipeline = follower(&Options::default());
-    pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("a record that can be followed");
+    pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("the record applies");
     let mut follow = |log: &[u8]| {
-        let followed = pipeline.follow(MONO, log, &mut Vec::new()).expect("a record that can be followed");
+        let followed = pipeline.follow(MONO, log, &mut Vec::new()).expect("the record applies");
         (followed.digest_ok, followed.mismatch, pipeline.digest_mismatches())
     };
     let len_of_digest = TxnDigest::LEN;
@@ -308,10 +307,10 @@ fn zookeeper_2846_data_tree_compare_digest() {
     let expected = bench.pipeline.view().digest();
     let (is_ok, mismatch, count) = follow(&other);
     assert!(!is_ok && count == 1);
-    let mismatch = mismatch.expect("it is the first");
+    let mismatch = mismatch.expect("the first mismatch is reported");
     assert_eq!((mismatch.zxid, mismatch.expected), (bench.pipeline.zxid(), expected));
     assert_ne!(mismatch.actual, expected);
-    assert_eq!(follow(&bench.create("/b", 0).log), (false, None, 2), "counted, not told again");
+    assert_eq!(follow(&bench.create("/b", 0).log), (false, None, 2), "counted, but not reported again");
     // No digest is compared if the record is an error transaction, or if its digest version is unknown.
     assert_eq!(follow(&bench.create("/b", 0).log), (true, None, 2));
     let mut log = bench.create("/c", 0).log;
@@ -328,23 +327,23 @@ fn zookeeper_2846_data_tree_compare_digest() {
 }
 
 #[test]
-fn without_digests_none_is_compared() {
+fn digests_are_not_compared_when_disabled() {
     let options = Options::default();
     let tree = tree::Options { owners: options.owners(), digest_enabled: false, ..tree::Options::default() };
     let sessions = Sessions::new(2000, SessionId(1));
     let mut pipeline = Pipeline::new(options, Tree::new(tree), sessions, Zxid::ZERO);
     pipeline.join(MemberOptions::default());
     let mut bench = Bench::new();
-    pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("a record that can be followed");
+    pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("the record applies");
     assert!(pipeline.follow(MONO, &bench.create("/a", 0).log, &mut Vec::new()).expect("a record").digest_ok);
 }
 
 #[test]
-fn a_session_that_ends_tells_whose_connection_to_close() {
+fn applying_close_session_reports_the_connection_to_close() {
     let mut bench = Bench::new();
     let mut pipeline = follower(&Options::default());
-    pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("a record that can be followed");
-    assert_eq!(pipeline.sessions().owner(bench.session), None, "its client is another server's");
+    pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("the record applies");
+    assert_eq!(pipeline.sessions().owner(bench.session), None, "the client is connected to another server");
     assert_eq!(
         pipeline.revalidated(MONO, bench.session, 10_000, TWO, true),
         Reopened::Ok { timeout_ms: 10_000, previous_owner: None }
@@ -355,13 +354,13 @@ fn a_session_that_ends_tells_whose_connection_to_close() {
         Reopened::Ok { timeout_ms: 10_000, previous_owner: Some(TWO) }
     );
     let outcome = bench.send_bytes(OpCode::CLOSE_SESSION, &[]);
-    let followed = pipeline.follow(MONO, &outcome.log, &mut Vec::new()).expect("a record that can be followed");
+    let followed = pipeline.follow(MONO, &outcome.log, &mut Vec::new()).expect("the record applies");
     assert_eq!(followed.closed, Some(three));
     assert!(pipeline.sessions().is_empty());
 }
 
 #[test]
-fn apaches_closing_record_without_a_list_has_its_digest_where_the_list_would_be() {
+fn apaches_close_session_record_with_a_digest_but_no_path_list_is_decoded() {
     let mut bench = Bench::new();
     bench.create("/e", 1);
     let header = TxnHeader { session: bench.session, cxid: 2, zxid: Zxid(3), time: NOW, op: OpCode::CLOSE_SESSION };
@@ -372,36 +371,36 @@ fn apaches_closing_record_without_a_list_has_its_digest_where_the_list_would_be(
     let decoded = TxnRecord::decode(&log).expect("Apache's leader writes this");
     assert_eq!(decoded, TxnRecord { header, txn: Txn::CloseSession { paths: None }, digest: Some(digest) });
     let mut pipeline = follower(&Options::default());
-    pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("a record that can be followed");
-    pipeline.follow(MONO, &log, &mut Vec::new()).expect("a record that can be followed");
+    pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("the record applies");
+    pipeline.follow(MONO, &log, &mut Vec::new()).expect("the record applies");
     assert!(pipeline.sessions().is_empty());
 }
 
 #[test]
-fn learners_let_nobody_expire_and_report_whom_they_heard() {
+fn learners_report_touched_sessions_and_never_expire_them() {
     let mut bench = Bench::new();
     let mut pipeline = follower(&Options::default());
     assert_eq!(pipeline.sessions().duty(), Duty::Learner);
-    pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("a record that can be followed");
-    assert_eq!(pipeline.take_touched(), [(bench.session, 10_000)], "whoever is created is heard of");
+    pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("the record applies");
+    assert_eq!(pipeline.take_touched(), [(bench.session, 10_000)], "a new session counts as touched");
     assert_eq!(pipeline.take_touched(), []);
     assert_eq!([5, 6].map(|at| pipeline.touch(bench.session, ONE, Instant(at))), [Ok(()); 2]);
     assert_eq!(pipeline.touch(SessionId(77), ONE, Instant(5)), Err(SessionError::Unknown));
     pipeline.revalidated(Instant(7), bench.session, 6000, TWO, true);
-    assert_eq!(pipeline.take_touched(), [(bench.session, 6000)], "once, with what it was granted last");
+    assert_eq!(pipeline.take_touched(), [(bench.session, 6000)], "reported once, with the latest timeout");
     assert_eq!(pipeline.sessions().next_expiry(), None);
     assert_eq!(pipeline.sessions_mut().expire(Instant(u64::MAX / 2)), []);
     // The report omits a session that was touched and then closed.
     assert_eq!(pipeline.touch(bench.session, ONE, Instant(8)), Err(SessionError::Moved));
     assert_eq!(pipeline.touch(bench.session, TWO, Instant(8)), Ok(()));
     let log = bench.send_bytes(OpCode::CLOSE_SESSION, &[]).log;
-    pipeline.follow(MONO, &log, &mut Vec::new()).expect("a record that can be followed");
+    pipeline.follow(MONO, &log, &mut Vec::new()).expect("the record applies");
     assert_eq!(pipeline.take_touched(), []);
 }
 
 #[test]
 #[should_panic(expected = "a leader must not apply")]
-fn a_leader_that_follows_is_our_own_mistake() {
+fn applying_a_record_as_a_follower_panics_on_a_leader() {
     let bench = Bench::new();
     let mut pipeline = follower(&Options::default());
     pipeline.begin_epoch(Epoch(1), MONO);
@@ -409,14 +408,14 @@ fn a_leader_that_follows_is_our_own_mistake() {
 }
 
 #[test]
-fn damaged_records_are_errors_or_transactions_and_nothing_else() {
+fn corrupted_records_are_rejected_or_applied_without_a_panic() {
     let options = Options { extended_types: true, ..Options::default() };
     let (mut read, mut refused) = (0, 0);
     for seed in 1..=40 {
         let mut dice = Dice::of_seed(seed);
         let mut bench = Bench::with(options.clone());
         let mut pipeline = follower(&options);
-        pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("a record that can be followed");
+        pipeline.follow(MONO, &first_record(&bench), &mut Vec::new()).expect("the record applies");
         for _ in 0..300 {
             let (op, body) = dice.request();
             if read::is_read(op) || op == OpCode::CLOSE_SESSION {

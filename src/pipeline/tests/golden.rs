@@ -46,7 +46,7 @@ fn sorted(record: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn what_apache_logs_and_answers() {
+fn records_and_responses_match_those_of_apache() {
     let mut leader = pipeline();
     // Use ensemble mode, which logs a create2 in a multi as create, like the recorded Apache 3.8.0 (ZOOKEEPER-4026).
     leader.ensemble = Some(MemberOptions::default());
@@ -58,7 +58,7 @@ fn what_apache_logs_and_answers() {
         let apaches = TxnRecord::decode(&step.record).expect("a record that decodes");
         let mut again = Vec::new();
         apaches.encode(&mut again);
-        assert_eq!(again, step.record, "our encoding of what we read");
+        assert_eq!(again, step.record, "re-encoding reproduces Apache's record");
         let header = apaches.header;
         let (mut log, mut reply, mut changes) = (Vec::new(), Vec::new(), Vec::new());
         let mut sink = Sink { log: &mut log, reply: &mut reply, changes: &mut changes };
@@ -105,8 +105,8 @@ fn what_apache_logs_and_answers() {
         *seen.entry((header.op, request.op)).or_insert(0) += 1;
 
         // A follower applies the record of Apache's leader, and builds the reply from it.
-        let followed = follower.follow(Instant(0), &step.record, &mut changes).expect("a record that can be followed");
-        assert!(followed.digest_ok, "behind {}", header.zxid);
+        let followed = follower.follow(Instant(0), &step.record, &mut changes).expect("the record applies");
+        assert!(followed.digest_ok, "digest mismatch after {}", header.zxid);
         if !step.answer.is_empty() {
             let awaiting =
                 Awaiting { session: header.session, xid: Xid(header.cxid), refused: None, create2s: Vec::new() };
@@ -134,7 +134,7 @@ fn assert_every_write_is_covered(seen: &BTreeMap<(OpCode, OpCode), u32>) {
         OpCode::CREATE_SESSION,
         OpCode::CLOSE_SESSION,
     ] {
-        assert!(seen.contains_key(&(op, op)), "no {op} is done");
+        assert!(seen.contains_key(&(op, op)), "no {op} succeeded");
     }
     assert!(seen.keys().any(|(op, _)| *op == OpCode::DELETE_CONTAINER), "no container was removed");
     for op in [OpCode::CREATE, OpCode::CREATE_TTL, OpCode::DELETE, OpCode::SET_DATA, OpCode::SET_ACL] {

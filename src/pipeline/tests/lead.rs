@@ -42,7 +42,7 @@ fn forward_as(
 }
 
 #[test]
-fn owners_of_learners_are_no_connections() {
+fn learner_owners_are_distinct_from_connection_owners() {
     for link in [0, 1, u32::MAX] {
         assert_eq!(Owner::learner(link).as_learner(), Some(link));
     }
@@ -72,7 +72,7 @@ fn zookeeper_1277_the_counter_does_not_roll_over() {
     assert_eq!(bench.create("/a", 0).done.zxid.counter(), u32::MAX - 1, "the last that Apache's leader proposes");
     assert!(bench.pipeline.is_epoch_full());
     let overrun = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| bench.create("/b", 0)));
-    let message = *overrun.expect_err("our own mistake").downcast::<String>().expect("a message");
+    let message = *overrun.expect_err("a counter overflow panics").downcast::<String>().expect("a message");
     assert!(message.contains("the epoch is full"), "{message}");
     // A standalone server lets the counter overflow into the next epoch.
     let mut alone = Bench::new();
@@ -83,7 +83,7 @@ fn zookeeper_1277_the_counter_does_not_roll_over() {
 
 #[test]
 #[should_panic(expected = "is not newer than")]
-fn an_epoch_that_is_over_does_not_begin_again() {
+fn an_epoch_cannot_be_started_twice() {
     let mut bench = led(Options::default());
     bench.pipeline.begin_epoch(Epoch(1), MONO);
 }
@@ -109,7 +109,7 @@ fn learners_choose_the_ids_of_their_sessions() {
     assert_eq!(
         bench.pipeline.revalidate(MONO, chosen, 9000, Owner::learner(4)),
         Ok(Some(LINK)),
-        "it has left this one"
+        "the previous owner is returned"
     );
     let (done, log) = forward(&mut bench, chosen, 2, OpCode::CREATE, &body);
     assert_eq!(done.err, ErrorCode::SESSION_MOVED);
@@ -119,7 +119,7 @@ fn learners_choose_the_ids_of_their_sessions() {
     assert!(done.logged && !done.close);
     assert_eq!(done.ended, Some(Owner::learner(4)));
     assert_eq!(TxnRecord::decode(&log).expect("a record").txn, Txn::CloseSession { paths: Some(vec!["/e".into()]) });
-    assert_eq!(bench.pipeline.revalidate(MONO, chosen, 9000, LINK), Err(SessionError::Unknown), "it is over");
+    assert_eq!(bench.pipeline.revalidate(MONO, chosen, 9000, LINK), Err(SessionError::Unknown), "session closed");
 }
 
 /// A learner may forward a second `createSession` for a session that has moved. The owner of that request is the
@@ -136,7 +136,7 @@ fn a_moved_session_always_has_a_connection() {
 }
 
 #[test]
-fn whatever_a_learner_forwards_its_client_gets_a_transaction() {
+fn an_invalid_forwarded_write_still_produces_a_transaction() {
     let mut bench = led(Options::default());
     let live = bench.session;
     let none: &[u8] = &[];
@@ -255,9 +255,9 @@ fn lose_and_lead_again(seed: u64) -> (usize, usize) {
         }
         if cuts.len() > 6 {
             // Commit the oldest version.
-            let cut = cuts.pop_front().expect("there are some");
+            let cut = cuts.pop_front().expect("a cut exists");
             for record in &records[followed..cut.records] {
-                follower.follow(MONO, record, &mut Vec::new()).expect("a record that can be followed");
+                follower.follow(MONO, record, &mut Vec::new()).expect("the record applies");
             }
             followed = cut.records;
             bench.pipeline.committed(cut.version.zxid());
@@ -276,7 +276,7 @@ fn lose_and_lead_again(seed: u64) -> (usize, usize) {
             rewinds += 1;
             records.truncate(cut.records);
             for record in &records[followed..] {
-                follower.follow(MONO, record, &mut Vec::new()).expect("a record that can be followed");
+                follower.follow(MONO, record, &mut Vec::new()).expect("the record applies");
             }
             followed = records.len();
             assert_same_tree(bench.pipeline.view(), follower.view());
@@ -290,7 +290,7 @@ fn lose_and_lead_again(seed: u64) -> (usize, usize) {
         }
     }
     for record in &records[followed..] {
-        follower.follow(MONO, record, &mut Vec::new()).expect("a record that can be followed");
+        follower.follow(MONO, record, &mut Vec::new()).expect("the record applies");
     }
     assert_same_tree(bench.pipeline.view(), follower.view());
     assert_eq!(sessions_of(&bench.pipeline), sessions_of(&follower));
@@ -305,11 +305,11 @@ fn a_leader_that_steps_down_undoes_what_was_not_committed() {
         rewinds += more_rewinds;
         undone += more_undone;
     }
-    assert!(rewinds > 50 && undone > 1000, "{rewinds} rewinds took {undone} transactions back");
+    assert!(rewinds > 50 && undone > 1000, "{rewinds} rewinds undid {undone} transactions");
 }
 
 #[test]
-fn a_session_created_again_has_its_old_timeout_back() {
+fn rolling_back_a_repeated_create_session_restores_the_old_timeout() {
     let mut bench = led(Options::default());
     let session = bench.session;
     let version = bench.pipeline.create_version();
@@ -322,7 +322,7 @@ fn a_session_created_again_has_its_old_timeout_back() {
 }
 
 #[test]
-fn who_stands_down_keeps_what_is_in_the_log() {
+fn a_leader_that_steps_down_keeps_logged_transactions() {
     let mut bench = led(Options::default());
     let session = bench.session;
     bench.create("/a", 1);
@@ -343,7 +343,7 @@ fn who_stands_down_keeps_what_is_in_the_log() {
 
 #[test]
 #[should_panic(expected = "are forgotten")]
-fn sessions_before_a_commit_are_not_known() {
+fn asking_for_sessions_before_the_last_commit_panics() {
     let mut bench = led(Options::default());
     let version = bench.pipeline.create_version();
     bench.open(TWO);
@@ -352,7 +352,7 @@ fn sessions_before_a_commit_are_not_known() {
 }
 
 #[test]
-fn another_state_takes_the_place_of_the_present_one() {
+fn an_installed_snapshot_replaces_the_current_state() {
     let mut bench = led(Options::default());
     bench.create("/mine", 1);
     let mut other = led(Options::default());
@@ -392,7 +392,7 @@ fn init_config_in_zk_database() {
     let header = TxnHeader { session: SessionId(1), cxid: 0, zxid, time: NOW, op: OpCode::DELETE };
     bench.pipeline.tree.apply(&header, &Txn::Delete { path: config.into() }, &mut changes);
     assert!(!bench.exists(config));
-    let children = |bench: &Bench| bench.pipeline.view().znode("/zookeeper").expect("it is there").num_children();
+    let children = |bench: &Bench| bench.pipeline.view().znode("/zookeeper").expect("the znode exists").num_children();
     assert_eq!(children(&bench), 1);
     bench.pipeline.set_config(WallTime(8), text, 0, &mut changes);
     assert_eq!(children(&bench), 2);
@@ -401,7 +401,7 @@ fn init_config_in_zk_database() {
 }
 
 #[test]
-fn closing_many_ephemerals_is_foretold() {
+fn the_record_length_bound_covers_closing_a_session_with_many_ephemerals() {
     let mut bench = led(Options::default());
     for number in 0..500 {
         bench.create(&format!("/ephemeral-{number}"), 1);
@@ -419,7 +419,7 @@ fn closing_many_ephemerals_is_foretold() {
 }
 
 #[test]
-fn lists_that_grow_are_foretold() {
+fn the_record_length_bound_covers_expanded_auth_acl_entries() {
     let mut bench = led(Options::default());
     let entries: Vec<(Perms, &str, &str)> = (0..20).map(|perms| (Perms(perms), "auth", "")).collect();
     let acl = acl(&entries);

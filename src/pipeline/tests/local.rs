@@ -44,7 +44,7 @@ fn local_sessions_live_and_end_without_a_transaction() {
     let mut bench = local(LEARNERS, true);
     let (session, zxid) = (bench.session, bench.pipeline.zxid());
     assert!(bench.pipeline.is_local(session) && !bench.pipeline.sessions().is_live(session));
-    assert_eq!(bench.pipeline.sessions().len(), 1, "the ensemble knows the other one only");
+    assert_eq!(bench.pipeline.sessions().len(), 1, "only the other session is global");
     assert_eq!(
         bench.pipeline.reopen_session(MONO, session, &password(session), 5000, TWO),
         Reopened::Ok { timeout_ms: 5000, previous_owner: Some(ONE) }
@@ -65,16 +65,16 @@ fn local_sessions_live_and_end_without_a_transaction() {
 }
 
 #[test]
-fn local_sessions_may_write_what_is_not_ephemeral() {
+fn local_sessions_may_write_persistent_znodes() {
     let mut bench = local(LEARNERS, true);
     assert_eq!(bench.create("/a", 0).err(), ErrorCode::OK);
     assert_eq!(bench.set_data("/a", b"x", -1).err(), ErrorCode::OK);
     bench.owner = TWO;
-    assert!(bench.create("/b", 0).reply.is_none(), "it lives on another connection");
+    assert!(bench.create("/b", 0).reply.is_none(), "another connection owns the session");
 }
 
 #[test]
-fn a_leader_upgrades_before_the_request() {
+fn a_leader_upgrades_a_local_session_before_an_ephemeral_create() {
     let mut bench = local(LEARNERS, true);
     let session = bench.session;
     let ephemeral = body_of(OpCode::CREATE2, "/e", 3);
@@ -95,7 +95,7 @@ fn a_leader_upgrades_before_the_request() {
 }
 
 #[test]
-fn an_upgrade_that_is_taken_back_leaves_a_local_session() {
+fn a_rolled_back_upgrade_leaves_the_session_local() {
     let mut bench = local(LEARNERS, true);
     let session = bench.session;
     let version = bench.pipeline.create_version();
@@ -105,7 +105,7 @@ fn an_upgrade_that_is_taken_back_leaves_a_local_session() {
     bench.pipeline.rewind(&version, MONO);
     assert!(bench.pipeline.is_local(session) && !bench.pipeline.sessions().is_live(session));
     // The upgrade was rolled back here, but the next leader had received its transaction and commits it.
-    bench.pipeline.follow(MONO, &log, &mut changes).expect("a record that can be followed");
+    bench.pipeline.follow(MONO, &log, &mut changes).expect("the record applies");
     assert!(!bench.pipeline.is_local(session));
     assert_eq!(bench.pipeline.sessions().owner(session), Some(ONE));
 }
@@ -140,7 +140,7 @@ fn ephemeral_on_local_session() {
     let mut sink = Sink { log: &mut log, reply: &mut Vec::new(), changes: &mut changes };
     let done = bench.pipeline.process_forwarded(NOW, MONO, &forwarded, &mut sink);
     assert_eq!(done.err, ErrorCode::SESSION_EXPIRED);
-    let followed = learner.pipeline.follow(MONO, &log, &mut changes).expect("a record that can be followed");
+    let followed = learner.pipeline.follow(MONO, &log, &mut changes).expect("the record applies");
     let (awaiting, mut out) = (Awaiting { session, xid: Xid(9), refused: Some(err), create2s: Vec::new() }, Vec::new());
     assert_eq!(answer_of(&followed, &awaiting, &mut out), Answered { err, close: false });
     assert_eq!(last_frame(&out).0, ReplyHeader { xid: Xid(9), zxid: done.zxid, err });
@@ -170,30 +170,30 @@ fn zookeeper_2725_a_multi_with_an_ephemeral_upgrades() {
     };
     assert_eq!(upgrade(&[check.clone(), create(0), create(3)], 0), Upgrade::Needed);
     assert_eq!(upgrade(&[check.clone(), create(0), create(4)], 0), Upgrade::NotNeeded);
-    assert_eq!(upgrade(&[check, create(1)], 3), Upgrade::NotNeeded, "the leader refuses it for what it is");
+    assert_eq!(upgrade(&[check, create(1)], 3), Upgrade::NotNeeded, "the leader rejects it as malformed");
 }
 
 #[test]
-fn a_learner_upgrades_by_the_leader() {
+fn a_learner_upgrades_a_local_session_through_the_leader() {
     let mut bench = local(LEARNERS, false);
     let session = bench.session;
     let body = body_of(OpCode::CREATE, "/e", 1);
     assert_eq!(route(&mut bench, OpCode::CREATE, &body).0, Route::Forward { upgrade_ms: Some(10_000), refused: None });
-    assert_eq!(route(&mut bench, OpCode::CREATE, &body).0, PLAINLY, "once is enough");
+    assert_eq!(route(&mut bench, OpCode::CREATE, &body).0, PLAINLY, "the upgrade is requested only once");
     assert!(!bench.pipeline.is_local(session));
     assert_eq!(bench.pipeline.touch(session, TWO, MONO), Err(SessionError::Moved));
-    assert_eq!(bench.pipeline.touch(session, ONE, MONO), Ok(()), "neither local nor global, and heard of all the same");
+    assert_eq!(bench.pipeline.touch(session, ONE, MONO), Ok(()), "a session can be touched during its upgrade");
     assert_eq!(bench.pipeline.take_touched(), [(session, 10_000)]);
     let mut log = Vec::new();
     let header = TxnHeader { session, cxid: 0, zxid: Zxid(2), time: NOW, op: OpCode::CREATE_SESSION };
     TxnRecord { header, txn: Txn::CreateSession { timeout_ms: 10_000 }, digest: None }.encode(&mut log);
-    bench.pipeline.follow(MONO, &log, &mut Vec::new()).expect("a record that can be followed");
+    bench.pipeline.follow(MONO, &log, &mut Vec::new()).expect("the record applies");
     assert_eq!(bench.pipeline.sessions().owner(session), Some(ONE));
     assert_eq!(bench.pipeline.take_touched(), [(session, 10_000)]);
 }
 
 #[test]
-fn what_a_learner_answers_itself() {
+fn a_learner_forwards_writes_but_answers_invalid_requests_and_local_closes_itself() {
     let mut bench = local(LEARNERS, false);
     for op in [
         OpCode::CREATE_TTL,
@@ -216,7 +216,7 @@ fn what_a_learner_answers_itself() {
     let (to, reply) = route(&mut bench, OpCode::CLOSE_SESSION, &[]);
     assert!(matches!(to, Route::Answered(Done { close: true, logged: false, err: ErrorCode::OK, .. })));
     assert_eq!(last_frame(&reply).0.err, ErrorCode::OK);
-    assert_eq!(route(&mut bench, OpCode::CLOSE_SESSION, &[]).0, PLAINLY, "it is no local session");
+    assert_eq!(route(&mut bench, OpCode::CLOSE_SESSION, &[]).0, PLAINLY, "the session is not local");
 }
 
 #[test]
@@ -226,18 +226,18 @@ fn a_learners_client_gets_its_session_from_the_leader() {
     assert!(!bench.pipeline.creates_local_sessions());
     let (session, timeout_ms) = bench.pipeline.ask_session(1, TWO);
     assert_eq!((timeout_ms, session.0 >> 56), (4000, 1));
-    assert!(!bench.pipeline.sessions().is_live(session), "nothing is before it is committed");
+    assert!(!bench.pipeline.sessions().is_live(session), "the session is not live before the commit");
     let mut log = Vec::new();
     let header = TxnHeader { session, cxid: 0, zxid: Zxid(2), time: NOW, op: OpCode::CREATE_SESSION };
     TxnRecord { header, txn: Txn::CreateSession { timeout_ms }, digest: None }.encode(&mut log);
-    let followed = bench.pipeline.follow(MONO, &log, &mut Vec::new()).expect("a record that can be followed");
+    let followed = bench.pipeline.follow(MONO, &log, &mut Vec::new()).expect("the record applies");
     let created = Created { session, password: password(session), timeout_ms, zxid: Zxid(2) };
     assert_eq!(followed.created(), Some(created));
     assert_eq!(bench.pipeline.sessions().owner(session), Some(TWO));
 }
 
 #[test]
-fn a_learner_asks_the_leader_for_sessions_that_come_back() {
+fn a_learner_revalidates_resumed_global_sessions_with_the_leader() {
     let mut bench = local(LEARNERS, false);
     let (local, global) = (bench.session, SessionId(0x77));
     let mut reopen = |session, password: &[u8]| bench.pipeline.reopen_as_learner(MONO, session, password, 1, TWO);
@@ -255,7 +255,7 @@ fn a_learner_asks_the_leader_for_sessions_that_come_back() {
     let mut log = Vec::new();
     let header = TxnHeader { session: global, cxid: 0, zxid: Zxid(2), time: NOW, op: OpCode::CREATE_SESSION };
     TxnRecord { header, txn: Txn::CreateSession { timeout_ms: 6000 }, digest: None }.encode(&mut log);
-    bench.pipeline.follow(MONO, &log, &mut Vec::new()).expect("a record that can be followed");
+    bench.pipeline.follow(MONO, &log, &mut Vec::new()).expect("the record applies");
     assert_eq!(bench.pipeline.sessions().owner(global), Some(TWO));
 }
 

@@ -120,7 +120,7 @@ impl Bench {
             let mut sink = Sink { log: &mut log, reply: &mut reply, changes: &mut changes };
             let done = self.pipeline.process(NOW, &request, &mut sink);
             assert_eq!(done.logged, !log.is_empty());
-            assert_eq!(self.pipeline.zxid().0 - before.0, i64::from(done.logged), "one zxid a record");
+            assert_eq!(self.pipeline.zxid().0 - before.0, i64::from(done.logged), "one zxid per record");
             assert_eq!(done.zxid, self.pipeline.zxid());
             done
         };
@@ -205,7 +205,7 @@ fn replay(pipeline: &mut Pipeline, op: OpCode, txn: &Txn<'_>) {
 
 #[test]
 #[should_panic(expected = "ahead of")]
-fn a_tree_from_the_future_is_our_own_mistake() {
+fn a_tree_ahead_of_the_last_zxid_panics() {
     let mut bench = Bench::new();
     bench.create("/a", 0);
     let Bench { pipeline, .. } = bench;

@@ -74,7 +74,7 @@ fn a_multi_sees_its_own_operations() {
     assert_eq!((stat.czxid, stat.mzxid, stat.pzxid), (Zxid(2), Zxid(2), Zxid(2)));
     let record = outcome.record();
     assert_eq!(record.header.op, OpCode::MULTI);
-    assert_eq!(record.digest.expect("a digest").tree, view.digest(), "the digest is that behind the whole");
+    assert_eq!(record.digest.expect("a digest").tree, view.digest(), "the digest covers the whole multi");
     let Txn::Multi(subs) = &record.txn else { panic!("{:?}", record.txn) };
     assert_eq!(subs[4].txn, Txn::Check { path: "/a".into(), version: 3 }, "the version after the one checked");
 }
@@ -87,7 +87,7 @@ fn a_failed_multi_leaves_no_trace() {
     let ops =
         [create("/b", 0), set("/a", 0), create("/q-", 2), delete("/missing", -1), create("/c", 0), delete("/a", -1)];
     let outcome = bench.multi(&ops);
-    assert_eq!(outcome.err(), ErrorCode::OK, "the errors stand in the body");
+    assert_eq!(outcome.err(), ErrorCode::OK, "the errors are in the body");
     assert_eq!(results(&outcome), [0, 0, 0, ErrorCode::NO_NODE.0, -2, -2]);
     assert!(outcome.changes.is_empty());
     let view = bench.pipeline.view();
@@ -105,12 +105,12 @@ fn a_failed_multi_leaves_no_trace() {
     let (no_node, behind) =
         (Txn::Error { err: ErrorCode::NO_NODE }, Txn::Error { err: ErrorCode::RUNTIME_INCONSISTENCY });
     assert_eq!(errs, [&no_node, &behind, &behind]);
-    assert_eq!(record.header.zxid, Zxid(3), "it has a zxid all the same");
+    assert_eq!(record.header.zxid, Zxid(3), "a failed multi still consumes a zxid");
     assert_eq!(view_digest(&record), digest);
 }
 
 #[test]
-fn zookeeper_4026_old_followers_know_no_create2_in_a_multi_but_clients_get_its_stat() {
+fn zookeeper_4026_an_ensemble_logs_create2_in_a_multi_as_create_but_returns_the_stat() {
     let subs_of = |ensemble| {
         let mut bench = Bench::new();
         bench.pipeline.ensemble = ensemble;
@@ -137,7 +137,7 @@ fn an_empty_multi_is_one_transaction() {
 }
 
 #[test]
-fn operations_see_what_those_before_have_forbidden() {
+fn an_operation_in_a_multi_is_validated_against_earlier_operations() {
     let cases: [(&[MultiOp<'_>], usize, ErrorCode); 8] = [
         (&[create("/e", 1), create("/e/x", 0)], 1, ErrorCode::NO_CHILDREN_FOR_EPHEMERALS),
         (&[create("/x", 0), create("/x", 0)], 1, ErrorCode::NODE_EXISTS),
@@ -157,7 +157,7 @@ fn operations_see_what_those_before_have_forbidden() {
 }
 
 #[test]
-fn lists_of_created_znodes_hold_within_the_multi() {
+fn acls_of_created_znodes_apply_within_the_same_multi() {
     let mut bench = Bench::new();
     let closed = acl(&[(Perms::READ, "world", "anyone")]);
     let request = CreateRequest { path: "/c".into(), data: None, acl: closed, flags: 0, ttl_ms: -1 };
@@ -165,11 +165,11 @@ fn lists_of_created_znodes_hold_within_the_multi() {
     assert_eq!(results(&outcome), [0, ErrorCode::NO_AUTH.0]);
     bench.create("/r", 0);
     bench.set_acl("/r", acl(&[(Perms::WRITE, "world", "anyone")]), -1);
-    assert_eq!(results(&bench.multi(&[check("/r", -1)])), [ErrorCode::NO_AUTH.0], "check reads");
+    assert_eq!(results(&bench.multi(&[check("/r", -1)])), [ErrorCode::NO_AUTH.0], "check needs READ permission");
 }
 
 #[test]
-fn multi_operation_record_reads_flags_as_much_as_headers() {
+fn multi_operation_record_derives_the_create_type_from_flags_and_header() {
     let mut bench = Bench::with(Options { extended_types: true, ..Options::default() });
     let outcome = bench.multi(&[create_as(OpCode::CREATE, "/c", 4)]);
     assert_eq!(results(&outcome), [0]);

@@ -44,7 +44,7 @@ fn reopens(bench: &mut Bench, session: SessionId, password: &Password) -> bool {
 }
 
 fn follow(bench: &mut Bench, record: &[u8]) -> bool {
-    bench.pipeline.follow(MONO, record, &mut Vec::new()).expect("a record that can be followed").withdraws_key
+    bench.pipeline.follow(MONO, record, &mut Vec::new()).expect("the record applies").withdraws_key
 }
 
 #[test]
@@ -106,9 +106,9 @@ fn members_use_the_leaders_key_and_withdraw_it_together() {
     let (_, record) = logged(&mut leader, |pipeline, sink| pipeline.withdraw_key(NOW, sink));
     // An Apache leader would forward this record without the key at its end. Truncate the record to imitate that.
     let mut late = member(3, SECRET);
-    assert!(!follow(&mut late, &record[..36]), "it never had one");
+    assert!(!follow(&mut late, &record[..36]), "this member never had the key");
     assert!(follow(&mut learner, &record));
-    assert_eq!(learner.pipeline.owners_by_key(), [ONE], "its client has to connect again");
+    assert_eq!(learner.pipeline.owners_by_key(), [ONE], "the client must reconnect");
     assert_eq!(leader.pipeline.owners_by_key(), [LINK]);
     for bench in [&leader, &learner] {
         assert_eq!(bench.pipeline.password_of(session), apaches(session));
@@ -125,7 +125,7 @@ fn members_use_the_leaders_key_and_withdraw_it_together() {
 }
 
 #[test]
-fn what_was_not_committed_of_the_key_is_taken_back() {
+fn an_uncommitted_key_activation_is_rolled_back() {
     let mut leader = leader();
     let before = leader.pipeline.create_version();
     logged(&mut leader, |pipeline, sink| pipeline.bring_key_into_use(NOW, sink));
@@ -135,7 +135,7 @@ fn what_was_not_committed_of_the_key_is_taken_back() {
 }
 
 #[test]
-fn a_learner_lets_the_leader_check_what_it_may_not_know_yet() {
+fn a_learner_lets_the_leader_check_a_password_whose_key_it_lacks() {
     let mut leader = leader();
     logged(&mut leader, |pipeline, sink| pipeline.bring_key_into_use(NOW, sink));
     let Created { session, password, .. } = create(&mut leader).0;
@@ -162,9 +162,9 @@ fn a_snapshot_keeps_the_key() {
         loader.insert_acl(&entry.list);
     }
     part.add("/", None, tree::AclId::OPEN, tree::StatPersisted::default());
-    loader.insert_part(part).expect("its list is known");
-    let tree = loader.finish_load(version.zxid()).expect("a root is a tree");
-    assert_eq!(tree.view().acls().count(), 0, "no znode has the list");
+    loader.insert_part(part).expect("the ACL is known");
+    let tree = loader.finish_load(version.zxid()).expect("a root alone is a valid tree");
+    assert_eq!(tree.view().acls().count(), 0, "no znode uses the key's ACL");
     bench.pipeline.install(tree, [(session, 10_000)], version.zxid(), MONO);
     assert_eq!(bench.pipeline.password_of(session), password);
 }

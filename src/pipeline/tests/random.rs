@@ -226,7 +226,7 @@ fn run(seed: u64, steps: usize) -> (usize, usize) {
             assert_eq!(view.zxid(), last);
         }
         if outcome.changes.is_empty() && op != OpCode::SET_ACL {
-            assert_eq!((view.digest(), view.node_count()), before, "{op} changed the tree and told nobody");
+            assert_eq!((view.digest(), view.node_count()), before, "{op} changed the tree without logging");
         }
         match outcome.reply {
             Some((header, body)) => {
@@ -257,7 +257,7 @@ fn run(seed: u64, steps: usize) -> (usize, usize) {
 }
 
 #[test]
-fn whatever_clients_send_the_log_tells_the_same_story() {
+fn replaying_the_log_of_random_requests_reproduces_the_tree() {
     let (mut done, mut refused) = (0, 0);
     for seed in 1..=12 {
         let (more_done, more_refused) = run(seed, 1500);

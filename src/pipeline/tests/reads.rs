@@ -43,7 +43,7 @@ fn get_data_answers_data_and_stat() {
     assert!(body.is_empty());
     assert_eq!(outcome.reply.as_ref().expect("an answer").0.zxid, Zxid(2));
     assert_eq!(bench.read(OpCode::GET_DATA, "/none", true).err(), ErrorCode::NO_NODE);
-    assert!(bench.watches.is_empty(), "getData leaves no watch on what is not there");
+    assert!(bench.watches.is_empty(), "getData sets no watch on a missing znode");
     assert_eq!(bench.read(OpCode::GET_DATA, "", false).err(), ErrorCode::OK, "the root, as in Apache");
 }
 
@@ -56,7 +56,7 @@ fn null_data_stays_null() {
 }
 
 #[test]
-fn exists_waits_for_what_is_not_there() {
+fn exists_sets_a_watch_on_a_missing_znode() {
     let mut bench = Bench::new();
     assert_eq!(bench.read(OpCode::EXISTS, "/a", true).err(), ErrorCode::NO_NODE);
     assert_eq!(bench.read(OpCode::EXISTS, "/a\0", true).err(), ErrorCode::BAD_ARGUMENTS);
@@ -74,7 +74,7 @@ fn zookeeper_2590_exists_needs_read() {
         assert_eq!(bench.read(op, "/a", true).err(), ErrorCode::NO_AUTH, "{op}");
     }
     assert_eq!(bench.send(OpCode::GET_ALL_CHILDREN_NUMBER, |out| out.put_ustring("/a")).err(), ErrorCode::NO_AUTH);
-    assert!(bench.watches.is_empty(), "and no watch is left");
+    assert!(bench.watches.is_empty(), "no watch is set");
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn get_all_children_number_counts_at_every_depth() {
 }
 
 #[test]
-fn get_acl_masks_digests_from_who_may_not_administer() {
+fn get_acl_masks_digests_without_admin_permission() {
     let mut bench = bench_with(&["/a"]);
     bench.authenticate("bob:secret");
     let digest = auth::generate_digest("bob:secret", auth::DigestAlgorithm::Sha1);
@@ -144,11 +144,11 @@ fn get_ephemerals_by_prefix() {
     assert_eq!(get("/a/2"), ["/a/2"]);
     assert_eq!(get("/x"), [""; 0]);
     let outcome = bench.send(OpCode::GET_EPHEMERALS, |out| out.put_i32(-1));
-    assert_eq!(strings(&mut outcome.body()).len(), 3, "null is all");
+    assert_eq!(strings(&mut outcome.body()).len(), 3, "a null prefix matches all ephemerals");
 }
 
 #[test]
-fn multi_read_answers_each_on_its_own_and_leaves_no_watch() {
+fn multi_read_answers_each_operation_independently_and_sets_no_watch() {
     let mut bench = bench_with(&["/a", "/a/x"]);
     let read = |path: &'static str| PathWatchRequest { path: path.into(), watch: true };
     let ops = [MultiOp::GetData(read("/a")), MultiOp::GetData(read("/none")), MultiOp::GetChildren(read("/a"))];
@@ -207,7 +207,7 @@ fn undecodable_reads_answer_marshalling_error() {
     }
     for op in [OpCode::ADD_WATCH, OpCode::CHECK_WATCHES, OpCode::REMOVE_WATCHES] {
         let outcome = bench.send(op, |out| PathKindRequest { path: "/a".into(), kind: 9 }.encode(out));
-        assert_eq!(outcome.err(), ErrorCode::MARSHALLING_ERROR, "{op} of a kind that is none");
+        assert_eq!(outcome.err(), ErrorCode::MARSHALLING_ERROR, "{op} with an invalid kind");
     }
     assert_eq!(bench.send(OpCode::GET_DATA, |out| out.put_bytes(&[0xff; 5])).err(), ErrorCode::MARSHALLING_ERROR);
 }
@@ -249,7 +249,7 @@ fn add_check_and_remove_watches() {
 }
 
 #[test]
-fn a_deletion_is_heard_once_and_the_parent_hears_of_its_children() {
+fn a_deletion_fires_one_event_for_the_znode_and_a_child_event_for_its_parent() {
     let mut bench = bench_with(&["/a", "/a/b"]);
     bench.read(OpCode::GET_DATA, "/a/b", true);
     bench.read(OpCode::GET_CHILDREN, "/a/b", true);
@@ -269,7 +269,7 @@ fn cve_2024_23944_events_are_only_for_readers() {
     let secret = acl(&[(Perms::ALL, "digest", "x:y")]);
     let outcome = bench.create_as(OpCode::CREATE, "/a/secret", 0, -1, secret);
     assert_eq!(outcome.changes.len(), 2);
-    assert_eq!(heard(&mut bench, &outcome), [], "the path itself is not to be told");
+    assert_eq!(heard(&mut bench, &outcome), [], "the event must not leak the path");
     let outcome = bench.create("/a/open", 0);
     assert_eq!(heard(&mut bench, &outcome), [(EventType::NodeCreated, "/a/open".to_owned())]);
 }
@@ -329,7 +329,7 @@ fn set_watches_catches_up() {
 }
 
 #[test]
-fn set_watches_of_the_first_kind_has_no_persistent_ones() {
+fn set_watches_version_1_has_no_persistent_watches() {
     let mut bench = Bench::new();
     let request = SetWatchesRequest {
         relative_zxid: Zxid(0),
@@ -362,7 +362,7 @@ fn a_request_whose_long_watch_is_refused_fails() {
         let (header, body) = outcome.reply.as_ref().expect("an answer");
         assert_eq!((header.err, body.len()), (ErrorCode::BAD_ARGUMENTS, 0), "{op}");
         assert_eq!(bench.read(op, &long(100), false).err(), ErrorCode::OK, "{op}: without a watch it is answered");
-        assert_eq!(bench.read(op, "/a", true).err(), ErrorCode::OK, "{op}: and so is one on a short path");
+        assert_eq!(bench.read(op, "/a", true).err(), ErrorCode::OK, "{op}: a watch on a short path is accepted");
     }
     let add = bench.send(OpCode::ADD_WATCH, |out| PathKindRequest { path: long(19).into(), kind: 1 }.encode(out));
     assert_eq!(add.err(), ErrorCode::BAD_ARGUMENTS);
@@ -392,6 +392,6 @@ fn a_request_whose_long_watch_is_refused_fails() {
         let expected = [EventType::NodeDataChanged, EventType::NodeCreated, EventType::NodeChildrenChanged];
         assert_eq!(events.collect::<Vec<_>>(), expected.map(|event| event as i32));
         assert_eq!(last_frame(&out).0.err, err);
-        assert!(bench.watches.contains("/r", crate::watch::WatcherType::Any, Watcher(0)), "the others are left");
+        assert!(bench.watches.contains("/r", crate::watch::WatcherType::Any, Watcher(0)), "other watches are set");
     }
 }

@@ -40,7 +40,7 @@ fn joining(text: &str) -> ReconfigRequest<'_> {
 }
 
 #[test]
-fn it_becomes_a_transaction_whose_zxid_is_the_version() {
+fn a_reconfig_becomes_a_transaction_whose_zxid_is_the_config_version() {
     let mut bench = led(enabled());
     let outcome = ask(&mut bench, &joining(JOINING), view(&[1, 2, 3]));
     let text = "server.1=a:1:2:participant;0.0.0.0:3\nserver.2=b:1:2:participant;0.0.0.0:3\n\
@@ -54,7 +54,7 @@ fn it_becomes_a_transaction_whose_zxid_is_the_version() {
     assert_eq!(body.buffer(), Ok(Some(text.as_bytes())));
     let stat = Stat::decode(&mut body).expect("a stat");
     assert_eq!((stat.version, stat.mzxid, stat.mtime), (-1, record.header.zxid, NOW));
-    assert_eq!(bench.pipeline.take_reconfigured().expect("it was").to_text(), text);
+    assert_eq!(bench.pipeline.take_reconfigured().expect("reconfigured").to_text(), text);
     assert_eq!(bench.pipeline.take_reconfigured(), None);
     // The configuration does not affect the digest, and a follower builds the same reply from the record.
     assert_eq!(record.digest.map(|digest| digest.tree), Some(bench.pipeline.view().digest()));
@@ -77,7 +77,7 @@ fn the_watch_on_the_configuration_fires() {
 }
 
 #[test]
-fn of_several_errors_the_first_is_told() {
+fn the_first_of_several_reconfig_errors_is_reported() {
     let none: &[i64] = &[];
     let good = joining(JOINING);
     let stale = ReconfigRequest { from_version: 7, ..joining("some thing") };
@@ -105,20 +105,20 @@ fn of_several_errors_the_first_is_told() {
         if !is_super {
             bench.identities.pop();
         }
-        let before = bench.pipeline.view().znode(CONFIG_PATH).expect("it is shown").data().map(<[u8]>::to_vec);
+        let before = bench.pipeline.view().znode(CONFIG_PATH).expect("config znode").data().map(<[u8]>::to_vec);
         let outcome = ask(&mut bench, request, view);
         assert_eq!(outcome.err(), err, "{request:?}");
         assert!(outcome.done.logged, "a refusal is a transaction, too");
         if err != ErrorCode::OK {
             assert_eq!(outcome.record().txn, Txn::Error { err });
-            let shown = bench.pipeline.view().znode(CONFIG_PATH).expect("it is shown").data().map(<[u8]>::to_vec);
+            let shown = bench.pipeline.view().znode(CONFIG_PATH).expect("config znode").data().map(<[u8]>::to_vec);
             assert_eq!((shown, bench.pipeline.take_reconfigured()), (before, None));
         }
     }
 }
 
 #[test]
-fn the_log_is_asked_for_enough_room() {
+fn the_record_length_bound_covers_a_reconfig() {
     for text in [
         "server.4=d:1:2:observer;3",
         "server.4=::1:1:2;3",
@@ -138,24 +138,24 @@ fn the_log_is_asked_for_enough_room() {
         };
         let bound = bench.pipeline.record_len_bound(&request);
         let outcome = ask(&mut bench, &joining(text), view(&[1, 2, 3, 4, 5, 6, 7, 8, 9]));
-        assert!(outcome.log.len() <= bound, "{text}: {} bytes, {bound} asked for", outcome.log.len());
+        assert!(outcome.log.len() <= bound, "{text}: {} bytes, bound {bound}", outcome.log.len());
     }
 }
 
 #[test]
-fn all_members_can_be_named_anew() {
+fn a_non_incremental_reconfig_replaces_the_member_list() {
     let mut bench = led(enabled());
     let members = "server.1=a:1:2,server.2=b:1:2\nserver.9=x:1:2:observer";
     let request =
         ReconfigRequest { joining: Some("x".into()), leaving: None, members: Some(members.into()), from_version: -1 };
     let outcome = ask(&mut bench, &request, view(&[1, 2]));
     assert_eq!(outcome.err(), ErrorCode::OK);
-    let made = bench.pipeline.take_reconfigured().expect("it was");
+    let made = bench.pipeline.take_reconfigured().expect("reconfigured");
     assert_eq!((made.participants().count(), made.observers().count()), (2, 1));
 }
 
 #[test]
-fn a_server_that_stands_alone_has_nothing_to_reconfigure() {
+fn a_standalone_server_rejects_reconfig() {
     let mut bench = Bench::with(enabled());
     let outcome = bench.send(OpCode::RECONFIG, |out| joining(JOINING).encode(out));
     assert_eq!(outcome.err(), ErrorCode::UNIMPLEMENTED);

@@ -28,7 +28,7 @@ fn reopen_session_needs_the_password() {
         |password: &[u8], session| bench.pipeline.reopen_session(Instant(5), session, password, 99_000, TWO);
     assert_eq!(reopen(&[0; 16], session), Reopened::Refused);
     assert_eq!(reopen(&right[..8], session), Reopened::Refused);
-    assert_eq!(reopen(&password(SessionId(77)), SessionId(77)), Reopened::Refused, "never was");
+    assert_eq!(reopen(&password(SessionId(77)), SessionId(77)), Reopened::Refused, "unknown session");
     assert_eq!(reopen(&right, session), Reopened::Ok { timeout_ms: 40_000, previous_owner: Some(ONE) });
     assert_eq!(reopen(&right, session), Reopened::Ok { timeout_ms: 40_000, previous_owner: None });
 }
@@ -48,7 +48,7 @@ fn session_moved_closes_without_an_answer() {
 }
 
 #[test]
-fn a_session_without_an_owner_takes_the_first_that_asks() {
+fn an_unowned_session_is_bound_to_the_first_connection_that_uses_it() {
     let mut bench = Bench::new();
     let loaded = SessionId(0x77);
     bench.pipeline.sessions_mut().add(loaded, 10_000, None, Instant(0));
@@ -100,7 +100,7 @@ fn zookeeper_3145_close_session_lists_its_ephemerals() {
 }
 
 #[test]
-fn without_the_list_the_record_is_bare() {
+fn without_close_session_txn_the_record_has_no_paths_and_no_digest() {
     let mut bench = Bench::with(Options { close_session_txn: false, ..Options::default() });
     bench.create("/e", 1);
     let outcome = bench.send_bytes(OpCode::CLOSE_SESSION, &[]);
@@ -110,7 +110,7 @@ fn without_the_list_the_record_is_bare() {
 }
 
 #[test]
-fn a_list_too_long_for_the_log_is_left_out() {
+fn close_session_omits_a_path_list_that_is_too_long_for_the_log() {
     let mut bench = Bench::new();
     let long = "x".repeat(64 << 10);
     // These paths exceed 1 MiB in total, which is too long to list them in the closeSession record.
@@ -120,7 +120,7 @@ fn a_list_too_long_for_the_log_is_left_out() {
     let outcome = bench.send_bytes(OpCode::CLOSE_SESSION, &[]);
     assert_eq!(outcome.err(), ErrorCode::OK);
     assert_eq!(outcome.record().txn, Txn::CloseSession { paths: None });
-    assert!(!bench.exists(&format!("/{long}0")), "they end with it all the same");
+    assert!(!bench.exists(&format!("/{long}0")), "the ephemerals are still deleted");
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn expired_sessions_are_closed_through_the_log() {
     bench.create("/e", 1);
     let expired = bench.pipeline.sessions_mut().expire(Instant(12_000_000));
     assert_eq!(expired, [bench.session]);
-    assert_eq!(bench.create("/late", 0).err(), ErrorCode::SESSION_EXPIRED, "nothing comes between");
+    assert_eq!(bench.create("/late", 0).err(), ErrorCode::SESSION_EXPIRED, "no write is accepted after expiry");
     let (mut log, mut reply, mut changes) = (Vec::new(), Vec::new(), Vec::new());
     let mut sink = Sink { log: &mut log, reply: &mut reply, changes: &mut changes };
     let done = bench.pipeline.close_session(NOW, bench.session, 0, &mut sink);
@@ -148,7 +148,7 @@ fn continue_end(bench: &mut Bench) -> (Done, Vec<u8>) {
 }
 
 #[test]
-fn a_long_end_takes_several_transactions_that_every_server_understands() {
+fn a_multi_step_session_close_uses_only_standard_transactions() {
     let mut bench = Bench::with(Options { ending_step: 2, ..Options::default() });
     for path in ["/a", "/b", "/c", "/d", "/e"] {
         bench.create(path, 1);
@@ -158,7 +158,7 @@ fn a_long_end_takes_several_transactions_that_every_server_understands() {
     assert_eq!(done.ended, Some(ONE));
     let record = TxnRecord::decode(&log).expect("a record");
     assert_eq!((record.header.session, record.txn), (bench.session, Txn::CreateSession { timeout_ms: 0 }));
-    assert!(record.header.cxid < 0, "no client waits for this number");
+    assert!(record.header.cxid < 0, "no client waits for this cxid");
     assert_eq!(bench.create("/late", 1).err(), ErrorCode::SESSION_EXPIRED);
     let again = bench.pipeline.reopen_session(Instant(0), bench.session, &password(bench.session), 10_000, TWO);
     assert_eq!(again, Reopened::Refused);
@@ -170,12 +170,12 @@ fn a_long_end_takes_several_transactions_that_every_server_understands() {
         assert!(subs.len() == 2 && subs.iter().all(|sub| matches!(sub.txn, Txn::Delete { .. })), "{subs:?}");
         assert_eq!(bench.pipeline.view().ephemeral_count_of(bench.session), left);
     }
-    assert!(!bench.pipeline.is_long_end(bench.session), "the rest goes with the session");
-    assert_eq!(bench.pipeline.sessions().iter().collect::<Vec<_>>(), [(bench.session, 0)], "what a snapshot has");
+    assert!(!bench.pipeline.is_long_end(bench.session), "closeSession deletes the remaining ephemeral");
+    assert_eq!(bench.pipeline.sessions().iter().collect::<Vec<_>>(), [(bench.session, 0)], "as saved in a snapshot");
 }
 
 #[test]
-fn a_leader_that_steps_down_undoes_what_was_not_committed_of_a_long_end() {
+fn a_leader_that_steps_down_rolls_back_uncommitted_steps_of_a_session_close() {
     for has_begun in [false, true] {
         let mut bench = Bench::with(Options { ending_step: 1, ..Options::default() });
         bench.create("/a", 1);
@@ -191,6 +191,6 @@ fn a_leader_that_steps_down_undoes_what_was_not_committed_of_a_long_end() {
         assert_eq!(bench.pipeline.view().ephemeral_count(), 2);
         bench.pipeline.begin_epoch(Epoch(2), Instant(0));
         let expired = bench.pipeline.sessions_mut().expire(Instant(2_000_000));
-        assert_eq!(expired.contains(&bench.session), has_begun, "the next leader goes on with what has begun");
+        assert_eq!(expired.contains(&bench.session), has_begun, "the next leader resumes a started close");
     }
 }

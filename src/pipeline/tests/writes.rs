@@ -82,7 +82,7 @@ fn undecodable_writes_answer_marshalling_error_without_a_zxid() {
 }
 
 #[test]
-fn a_null_path_is_found_out_behind_the_zxid() {
+fn a_null_path_is_rejected_after_a_zxid_is_assigned() {
     let mut bench = Bench::new();
     let cases: [(OpCode, &[u8], ErrorCode); 4] = [
         (OpCode::DELETE, &[0xff; 8], ErrorCode::MARSHALLING_ERROR),
@@ -108,7 +108,7 @@ fn a_multi_that_cannot_be_read_consumes_a_zxid() {
 }
 
 #[test]
-fn create_mode_from_flag_refuses_others() {
+fn create_mode_from_flag_rejects_unknown_flags() {
     let mut bench = Bench::new();
     for flags in [-1, 7, 99] {
         assert_eq!(bench.create("/a", flags).err(), ErrorCode::BAD_ARGUMENTS);
@@ -137,7 +137,7 @@ fn ttl_nodes_need_extended_types() {
     assert_eq!(
         bench.create_as(OpCode::CREATE_TTL, "/t", 0, -1, AclList::OPEN).err(),
         ErrorCode::BAD_ARGUMENTS,
-        "which ends Apache's server"
+        "this request crashes Apache's server"
     );
     let outcome = bench.create_as(OpCode::CREATE_TTL, "/t", 5, 0xff_ffff_ffff, AclList::OPEN);
     assert_eq!(outcome.record().header.op, OpCode::CREATE_TTL);
@@ -170,7 +170,7 @@ fn sequential_names_are_the_parents_stored_cversion() {
     assert_eq!(
         bench.create("/q/", 2).err(),
         ErrorCode::NODE_EXISTS,
-        "at the end it stays, as Apache's tree never goes down"
+        "the counter stays at its maximum, because Apache never decreases it"
     );
 }
 
@@ -256,7 +256,7 @@ fn the_container_flag_on_a_plain_create_makes_a_persistent_znode() {
     bench.create("/a", 4);
     assert_eq!(bench.pipeline.view().containers().count(), 0);
     bench.create_as(OpCode::CREATE_CONTAINER, "/b", 0, -1, AclList::OPEN);
-    assert_eq!(bench.pipeline.view().containers().count(), 1, "and createContainer a container whatever its flags");
+    assert_eq!(bench.pipeline.view().containers().count(), 1, "createContainer ignores the flags");
 }
 
 #[test]
@@ -286,7 +286,7 @@ fn permissions_are_those_of_the_operation() {
 }
 
 #[test]
-fn super_digest_is_bound_by_no_list() {
+fn super_digest_bypasses_all_acls() {
     let auth = auth::Options {
         super_digest: Some(auth::generate_digest("super:test", auth::DigestAlgorithm::Sha1)),
         ..auth::Options::default()
@@ -331,7 +331,7 @@ fn sync_answers_the_path_and_consumes_no_zxid() {
 }
 
 #[test]
-fn request_is_valid_refuses_what_clients_may_not_ask() {
+fn request_is_valid_rejects_internal_and_unknown_opcodes() {
     let mut bench = Bench::new();
     bench.create("/a", 0);
     let ops = [
@@ -363,7 +363,7 @@ fn zookeeper_2623_check_outside_a_multi_is_unknown() {
 }
 
 #[test]
-fn reconfig_is_disabled_or_has_nothing_to_do() {
+fn reconfig_is_disabled_by_default_and_unimplemented_when_standalone() {
     let body = |out: &mut Vec<u8>| {
         (0..3).for_each(|_| out.put_i32(-1));
         out.put_i64(-1);
@@ -398,7 +398,7 @@ fn check_quota_counts() {
     assert_eq!(bench.create("/q/3", 0).err(), ErrorCode::QUOTA_EXCEEDED);
     assert_eq!(bench.create("/q/1/x", 0).err(), ErrorCode::QUOTA_EXCEEDED);
     assert_eq!(bench.create("/outside", 0).err(), ErrorCode::OK);
-    assert_eq!(bench.set_data("/q/1", b"much more than before", -1).err(), ErrorCode::OK, "of bytes nothing is said");
+    assert_eq!(bench.set_data("/q/1", b"much more than before", -1).err(), ErrorCode::OK, "no byte quota is set");
     bench.delete("/q/2", -1);
     assert_eq!(bench.create("/q/3", 0).err(), ErrorCode::OK);
     let exceeded = bench.pipeline.take_exceeded();
@@ -417,7 +417,7 @@ fn check_quota_bytes() {
 }
 
 #[test]
-fn soft_quotas_are_only_noted_and_the_hard_one_wins() {
+fn soft_quotas_only_warn_and_hard_quotas_take_precedence() {
     let mut bench = with_quota("count=1,bytes=1");
     assert_eq!(bench.create("/q/1", 0).err(), ErrorCode::OK);
     let exceeded = bench.pipeline.take_exceeded();
@@ -439,7 +439,7 @@ fn quotas_are_not_enforced_unless_asked_for() {
 }
 
 #[test]
-fn notes_of_quotas_are_bounded() {
+fn quota_warnings_are_bounded() {
     let mut bench = with_quota("count=1,bytes=1");
     for at in 0..EXCEEDED_MAX {
         bench.create(&format!("/q/{at}"), 0);
@@ -493,7 +493,7 @@ fn delete_container_goes_through_the_log() {
     assert_eq!(delete(&mut bench, "/c"), ErrorCode::OK);
     assert_eq!(delete(&mut bench, "/c"), ErrorCode::NO_NODE);
     assert_eq!(delete(&mut bench, "/ephemeral"), ErrorCode::BAD_VERSION);
-    assert_eq!(delete(&mut bench, "/plain"), ErrorCode::BAD_VERSION, "one that has taken a container's place");
+    assert_eq!(delete(&mut bench, "/plain"), ErrorCode::BAD_VERSION, "a plain znode that replaced a container");
     assert_eq!(delete(&mut bench, "/zookeeper"), ErrorCode::BAD_ARGUMENTS);
     assert!(!bench.exists("/c") && bench.exists("/plain"));
 }
@@ -518,7 +518,7 @@ fn a_transaction_that_the_log_cannot_take_is_refused_before_it_is_applied() {
 }
 
 #[test]
-fn while_memory_is_short_only_what_adds_data_is_refused() {
+fn while_memory_is_short_only_writes_that_add_data_are_refused() {
     let mut bench = Bench::new();
     let long = acl(&[(Perms::ALL, "world", "anyone"), (Perms::READ, "digest", "a:b")]);
     for path in ["/a", "/a/b", "/c"] {
@@ -544,7 +544,7 @@ fn while_memory_is_short_only_what_adds_data_is_refused() {
     assert_eq!(bench.set_data("/a", b"1", -1).err(), ErrorCode::OK);
     assert_eq!(bench.set_acl("/a", AclList::OPEN, -1).err(), ErrorCode::OK);
     assert_eq!(bench.delete("/a/b", -1).err(), ErrorCode::OK);
-    assert_eq!(bench.create("/c/missing/parent", 0).err(), ErrorCode::NO_NODE, "other errors are as always");
+    assert_eq!(bench.create("/c/missing/parent", 0).err(), ErrorCode::NO_NODE, "other errors are unchanged");
     bench.pipeline.refuse_growth(false);
     assert_eq!(bench.create("/d", 0).err(), ErrorCode::OK);
     assert_eq!(bench.set_acl("/a", long, -1).err(), ErrorCode::OK);

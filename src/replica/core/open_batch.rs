@@ -152,7 +152,7 @@ impl OpenBatch {
 
     pub(super) const fn confirm_sync(&mut self) {
         let syncs = &mut self.contents.unconfirmed_syncs;
-        *syncs = syncs.checked_sub(1).expect("a sync is confirmed that waits");
+        *syncs = syncs.checked_sub(1).expect("a confirmed sync must be pending");
     }
 
     /// Queues a response until this batch is published.

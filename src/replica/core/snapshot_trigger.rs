@@ -94,13 +94,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fires_between_half_and_all() {
+    fn fires_between_half_the_limit_and_the_full_limit() {
         for seed in 0..100 {
             let mut trigger = SnapshotTrigger::new(1000, 0, seed);
             trigger.logged(499, 1 << 40);
             assert!(!trigger.is_due(), "never before half, and bytes do not count without a limit");
             trigger.logged(502, 0);
-            assert!(trigger.is_due(), "always after all");
+            assert!(trigger.is_due(), "always due at the full limit");
             trigger.reset();
             assert!(!trigger.is_due());
         }
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_may_grow_with_the_snapshots() {
+    fn the_log_size_limit_grows_with_the_snapshot_size() {
         let mut trigger = SnapshotTrigger::new(u64::MAX, 4 << 30, 7);
         let mut grows_to = |snapshot_len: u64| {
             trigger.written(snapshot_len);

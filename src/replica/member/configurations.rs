@@ -96,7 +96,7 @@ impl Configurations {
     }
 
     pub(super) const fn complete_save(&mut self, is_saved: bool) {
-        self.saving = self.saving.checked_sub(1).expect("a configuration is saved that was asked for");
+        self.saving = self.saving.checked_sub(1).expect("a configuration save must be pending");
         // Every save writes both configurations, so one successful save cancels earlier failures.
         self.has_failed = !is_saved;
     }

@@ -133,7 +133,7 @@ impl Disk {
     }
 
     fn complete(&mut self) -> (Work, Requester) {
-        let (work, role_number) = self.pending.pop_front().expect("the storage answers what it was asked for");
+        let (work, role_number) = self.pending.pop_front().expect("a storage report must match a pending request");
         (work, if role_number == self.role_number { Requester::LatestRole } else { Requester::EarlierRole })
     }
 }

@@ -34,7 +34,7 @@ impl Looking {
         assert_eq!(
             log_end,
             cx.history.last_record(),
-            "a member that votes has applied its whole log, and logged what it has applied"
+            "a voting member must have applied its whole log and logged every applied record"
         );
         cx.stats.count_election();
         // Vote with at least the epoch of the last record: this server must have synchronized with that epoch's leader.

@@ -443,7 +443,7 @@ impl World {
         self.logs_begin_late = true;
         self.up = BTreeSet::from([2]);
         self.run(30_000);
-        assert_ne!(self.standings()[1], Standing::Leading, "it has lost its followers");
+        assert_ne!(self.standings()[1], Standing::Leading, "the server has lost its followers");
         self.up = BTreeSet::from([2, 3]);
         self.run(5_000);
         assert_eq!(self.standings()[1..], [Standing::Leading, Standing::Following]);
@@ -456,13 +456,13 @@ impl World {
             panic!("no answer from server {id}: {replies:?}")
         };
         let header = &frames[frame.clone()][4..20];
-        assert_eq!(header[..4], xid.to_be_bytes(), "the answer is to the request");
+        assert_eq!(header[..4], xid.to_be_bytes(), "the response has the request's xid");
         assert_eq!(header[12..], [0; 4], "server {id} has refused to create {path}");
     }
 }
 
 #[test]
-fn three_servers_elect_one_and_all_hold_what_any_of_them_is_asked_to_write() {
+fn three_servers_elect_a_leader_and_replicate_writes_sent_to_any_server() {
     let mut world = World::new();
     world.run(2_000);
     assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
@@ -475,9 +475,9 @@ fn three_servers_elect_one_and_all_hold_what_any_of_them_is_asked_to_write() {
         world.servers[&id].report(Question::Stats).stages.get(stage).map_or(0, |values| values.tally().count)
     };
     let queued: Vec<_> = (1..=3).map(|id| count(id, Stage::Queue)).collect();
-    assert_eq!(queued, [2; 3], "each server's own client asked for a session and for a znode");
+    assert_eq!(queued, [2; 3], "each server's client created a session and a znode");
     let quorum: Vec<_> = (1..=3).map(|id| count(id, Stage::Quorum)).collect();
-    assert_eq!(quorum, [2, 2, 6], "followers wait for what their clients asked for, the leader for all");
+    assert_eq!(quorum, [2, 2, 6], "followers measure their own clients' writes, the leader all writes");
     let reached = |id: i64, milestone| {
         world.servers[&id].report(Question::Stats).milestones.get(milestone).map_or(0, |values| values.tally().count)
     };
@@ -491,7 +491,7 @@ fn three_servers_elect_one_and_all_hold_what_any_of_them_is_asked_to_write() {
     assert_eq!(zxids, [Zxid::new(Epoch(1), 6); 3]);
     assert!(digests.iter().all(|digest| *digest == digests[0]), "{digests:x?}");
     for replica in world.servers.values() {
-        assert_eq!(replica.core().pipeline().sessions().len(), 3, "sessions are everywhere");
+        assert_eq!(replica.core().pipeline().sessions().len(), 3, "every server has all sessions");
         for id in 1..=3 {
             assert!(replica.published_version().znode(&format!("/of-{id}")).is_some());
         }
@@ -499,11 +499,11 @@ fn three_servers_elect_one_and_all_hold_what_any_of_them_is_asked_to_write() {
 }
 
 #[test]
-fn zookeeper_3526_without_a_leader_those_who_only_read_are_served_and_with_one_all_are() {
+fn zookeeper_3526_a_server_is_read_only_without_a_leader_and_accepts_writes_with_one() {
     let mut world = World::new();
     world.up = BTreeSet::from([1]);
     world.run(1_500);
-    assert_eq!(world.standings()[0], Standing::Looking, "it looks for a leader first");
+    assert_eq!(world.standings()[0], Standing::Looking, "the server looks for a leader first");
     world.run(1_500);
     assert_eq!(world.standings()[0], Standing::ReadOnly);
     let session = world.open_session(1);
@@ -527,7 +527,7 @@ fn zookeeper_3526_without_a_leader_those_who_only_read_are_served_and_with_one_a
         .iter()
         .filter_map(|message| if let ToShard::Standing(standing, _) = message { Some(*standing) } else { None })
         .collect();
-    assert_eq!(stood[0], Standing::Looking, "its clients are closed before it serves all: {stood:?}");
+    assert_eq!(stood[0], Standing::Looking, "read-only clients are disconnected first: {stood:?}");
     assert!(matches!(stood.last(), Some(Standing::Leading | Standing::Following)), "{stood:?}");
     let session = world.open_session(1);
     world.create(1, session, 1, "/a");
@@ -536,7 +536,7 @@ fn zookeeper_3526_without_a_leader_those_who_only_read_are_served_and_with_one_a
 /// Followers and observers must write snapshots too, because their logs grow like the leader's. Without snapshots the
 /// logs could never be purged, and restarts would take longer and longer.
 #[test]
-fn every_member_writes_snapshots_whoever_leads() {
+fn every_member_writes_snapshots_regardless_of_its_role() {
     let mut world = World::new();
     world.run(2_000);
     let session = world.open_session(3);
@@ -554,7 +554,7 @@ fn every_member_writes_snapshots_whoever_leads() {
 /// A leader chooses a tree version for a snapshot, but steps down before that version is committed. The abandoned
 /// snapshot must not keep the server from writing the next one.
 #[test]
-fn a_snapshot_that_was_lost_with_the_term_does_not_keep_the_next_from_being_written() {
+fn a_snapshot_abandoned_on_step_down_does_not_block_the_next_snapshot() {
     let mut world = World::new();
     world.run(2_000);
     let session = world.open_session(3);
@@ -573,23 +573,20 @@ fn a_snapshot_that_was_lost_with_the_term_does_not_keep_the_next_from_being_writ
             break;
         }
     }
-    assert!(world.servers[&3].core().snapshots().is_running(), "one is begun");
+    assert!(world.servers[&3].core().snapshots().is_running(), "a snapshot has started");
     world.run(20_000);
     assert_eq!(world.servers[&3].standing(), Standing::ReadOnly);
-    assert!(
-        !world.servers[&3].core().snapshots().is_running(),
-        "it will never be done, and keeps the next from being begun"
-    );
+    assert!(!world.servers[&3].core().snapshots().is_running(), "the abandoned snapshot must not block the next one");
     assert!(
         world.servers[&3].core().snapshots().is_due(),
-        "the next one is begun with what comes next, not so many records later"
+        "the next snapshot is due at once, not after another full interval"
     );
 }
 
 /// A quorum may commit a record before the local disk has it. A snapshot that includes this record must wait, or a
 /// crash could leave a log that ends before the snapshot.
 #[test]
-fn no_snapshot_is_begun_of_what_the_servers_own_log_does_not_have() {
+fn a_snapshot_waits_until_its_records_are_durable_in_the_local_log() {
     for id in [1, 3] {
         let mut world = World::new();
         world.run(2_000);
@@ -602,7 +599,7 @@ fn no_snapshot_is_begun_of_what_the_servers_own_log_does_not_have() {
             world.create(3, session, number, &format!("/{number}"));
         }
         let server = &world.servers[&id];
-        assert!(server.core().snapshots().is_waiting(), "server {id} has decided on one");
+        assert!(server.core().snapshots().is_waiting(), "server {id} has a pending snapshot");
         assert_eq!(world.snapshots.get(&id), None, "server {id}");
         let last = server.core().log_end();
         world.logs.get_mut(&id).unwrap().1 = u64::MAX / 2;
@@ -616,7 +613,7 @@ fn no_snapshot_is_begun_of_what_the_servers_own_log_does_not_have() {
 /// A paused or partitioned leader does not know whether it was replaced. A `sync` must return the newest state, so the
 /// leader first asks a quorum, even if nothing was written.
 #[test]
-fn a_sync_waits_until_a_quorum_says_that_this_server_still_leads() {
+fn a_sync_waits_until_a_quorum_confirms_the_leader() {
     let mut world = World::new();
     world.run(2_000);
     let session = world.open_session(3);
@@ -627,10 +624,10 @@ fn a_sync_waits_until_a_quorum_says_that_this_server_still_leads() {
         (ShardItem::Write(write), body)
     };
     let (item, body) = sync(1);
-    assert_eq!(world.ask(3, item, body).len(), 1, "with all there it is answered");
+    assert_eq!(world.ask(3, item, body).len(), 1, "the sync is answered while all servers are up");
     world.paused = BTreeSet::from([1, 2]);
     let (item, body) = sync(2);
-    assert_eq!(world.ask(3, item, body), [], "nobody has said so since it came");
+    assert_eq!(world.ask(3, item, body), [], "no quorum has confirmed the leader since the sync");
     world.paused = BTreeSet::from([1]);
     world.run(200);
     assert_eq!(world.answers(3).len(), 1);
@@ -638,7 +635,7 @@ fn a_sync_waits_until_a_quorum_says_that_this_server_still_leads() {
 
 /// ZOOKEEPER-1277: an epoch can run out in the middle of any operation that creates several transactions at once.
 #[test]
-fn zookeeper_1277_an_epoch_that_ends_among_expired_sessions_ends_the_term_and_nothing_else() {
+fn zookeeper_1277_session_expiry_continues_in_the_next_epoch_after_zxid_exhaustion() {
     for left in 0..3 {
         let mut world = World::with_epochs_of("participant", 5 + left);
         world.run(2_000);
@@ -649,7 +646,7 @@ fn zookeeper_1277_an_epoch_that_ends_among_expired_sessions_ends_the_term_and_no
             assert!(replica.published_version().zxid() >= Zxid::new(Epoch(2), 1), "a new epoch has begun");
             let live =
                 sessions.iter().filter(|session| replica.core().pipeline().sessions().is_live(**session)).count();
-            assert_eq!(live, 0, "with {left} zxids left, the rest ends in the next epoch");
+            assert_eq!(live, 0, "with {left} zxids left, the other sessions expire in the next epoch");
         }
     }
 }
@@ -657,7 +654,7 @@ fn zookeeper_1277_an_epoch_that_ends_among_expired_sessions_ends_the_term_and_no
 /// An observer sends no acknowledgments, so the leader does not drop it when its disk is full. The observer must limit
 /// its own backlog.
 #[test]
-fn an_observer_with_a_full_disk_stands_down_before_it_holds_too_much() {
+fn an_observer_with_a_full_disk_disconnects_before_its_backlog_grows_too_large() {
     let mut world = World::with_epochs_of("observer", u32::MAX);
     world.run(2_000);
     assert_eq!(world.standings(), [Standing::Observing, Standing::Following, Standing::Leading]);
@@ -670,10 +667,10 @@ fn an_observer_with_a_full_disk_stands_down_before_it_holds_too_much() {
         world.ask(3, item, body);
         held_max = held_max.max(held(&world.servers[&1]).1);
     }
-    assert!((100 << 20..=140 << 20).contains(&held_max), "it holds {held_max} bytes");
-    assert_eq!(world.servers[&1].standing(), Standing::Looking, "it votes for nobody before its log is durable");
+    assert!((100 << 20..=140 << 20).contains(&held_max), "the backlog reached {held_max} bytes");
+    assert_eq!(world.servers[&1].standing(), Standing::Looking, "no vote before the log is durable");
     let (given, _) = world.logs[&1];
-    assert!(given >= held_max, "what was applied is the log's to take");
+    assert!(given >= held_max, "all applied records are passed to the log");
     world.room(1, u64::MAX / 2, false);
     let last = world.servers[&1].core().log_end();
     world.events.push_back((1, Event::durable(last)));
@@ -684,7 +681,7 @@ fn an_observer_with_a_full_disk_stands_down_before_it_holds_too_much() {
 
 /// Waiting records merge into a few batches, because the log's inbox is bounded.
 #[test]
-fn what_waits_for_room_waits_together() {
+fn records_waiting_for_log_space_are_merged_into_few_batches() {
     let mut world = World::with_epochs_of("observer", u32::MAX);
     world.run(2_000);
     world.room(1, 0, true);
@@ -702,7 +699,7 @@ fn what_waits_for_room_waits_together() {
 /// After a slow disk operation, a learner may receive more records in one turn than the log ever has space for at once.
 /// Regression test: these records used to form a single batch, which the log never accepted.
 #[test]
-fn what_comes_in_one_turn_goes_to_the_log_in_pieces() {
+fn a_burst_of_records_is_split_into_batches_that_fit_the_log() {
     let mut world = World::with_epochs_of("observer", u32::MAX);
     world.run(2_000);
     let session = world.open_session(3);
@@ -736,7 +733,7 @@ fn what_comes_in_one_turn_goes_to_the_log_in_pieces() {
 /// granted log space. Regression test: the member used to mistake that for a full disk, and kept requesting snapshots
 /// for as long as the load lasted.
 #[test]
-fn what_comes_while_a_snapshot_is_installed_is_taken_however_much_it_is() {
+fn a_large_backlog_received_during_snapshot_installation_is_accepted() {
     let mut world = World::with_epochs_of("observer", u32::MAX);
     world.up.remove(&1);
     world.run(2_000);
@@ -756,17 +753,17 @@ fn what_comes_while_a_snapshot_is_installed_is_taken_however_much_it_is() {
     world.has_apache_leader = true;
     world.up.insert(1);
     world.run(5_000);
-    assert!(world.installing.as_ref().is_some_and(|held| !held.is_empty()), "the leader's state has come");
+    assert!(world.installing.as_ref().is_some_and(|held| !held.is_empty()), "the snapshot has arrived");
     write(&mut world, 2..=100);
     assert_eq!(world.servers[&1].read_pause(), STEP_READ_PAUSE);
     write(&mut world, 101..=181);
-    assert_eq!(world.servers[&1].read_pause(), LONG_READ_PAUSE, "what waits in memory is to grow slowly");
-    let installed = world.installing.take().expect("it is being installed");
+    assert_eq!(world.servers[&1].read_pause(), LONG_READ_PAUSE, "the backlog must grow slowly");
+    let installed = world.installing.take().expect("a snapshot is being installed");
     let (given, room) = (world.logs[&1].0, 120 << 20);
     world.events.extend(installed.into_iter().map(|event| (1, event)));
     world.room(1, given + room, false);
     let held = held(&world.servers[&1]).1;
-    assert!(held > HELD_SLOW_BYTES, "{held} bytes wait for room");
+    assert!(held > HELD_SLOW_BYTES, "{held} bytes wait for log space");
     assert_eq!(world.servers[&1].read_pause(), SLOW_READ_PAUSE);
     world.room(1, u64::MAX / 2, false);
     world.run(1_000);
@@ -778,7 +775,7 @@ fn what_comes_while_a_snapshot_is_installed_is_taken_however_much_it_is() {
 /// A leader learns of client activity from its followers' ping responses. After its own pause it has no recent reports,
 /// and must not expire sessions because of that.
 #[test]
-fn a_pause_of_the_leader_ends_no_session_whose_client_a_follower_hears() {
+fn a_leader_pause_does_not_expire_sessions_that_are_active_on_a_follower() {
     for pause in [3_000, 6_000, 8_000] {
         let mut world = World::new();
         world.run(2_000);
@@ -799,13 +796,13 @@ fn a_pause_of_the_leader_ends_no_session_whose_client_a_follower_hears() {
         assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
         assert!(world.servers[&3].core().pipeline().sessions().is_live(session), "after {pause} ms");
         world.run(10_000);
-        assert!(!world.servers[&3].core().pipeline().sessions().is_live(session), "silent for good");
+        assert!(!world.servers[&3].core().pipeline().sessions().is_live(session), "a silent session expires");
     }
 }
 
 /// Forwarded requests wait while the leader's log has no space. A learner that keeps sending is disconnected.
 #[test]
-fn forwarded_requests_that_wait_for_room_are_bounded() {
+fn forwarded_requests_waiting_for_log_space_are_bounded() {
     let mut world = World::new();
     world.run(2_000);
     let session = world.open_session(1);
@@ -826,14 +823,14 @@ fn forwarded_requests_that_wait_for_room_are_bounded() {
     assert!(waiting_max * (900 << 10) <= 80 << 20, "{waiting_max} requests wait");
     let is_closed = std::iter::from_fn(|| replica.poll_action()).any(|action| matches!(action, Action::CloseLink(_)));
     assert!(is_closed);
-    assert_eq!(stalled(replica), 0, "nobody waits for their answers any more");
+    assert_eq!(stalled(replica), 0, "the closed link's stalled requests are dropped");
 }
 
 /// A client sends a request through one learner, moves to another learner, and returns to the first. The request
 /// reaches the leader after the first move, and waits for log space until the client has returned. The request must
 /// still fail with "session moved" (simulator seed 196353).
 #[test]
-fn what_waits_for_room_when_its_session_has_moved_is_refused_though_the_session_comes_back() {
+fn a_stalled_request_of_a_moved_session_is_rejected_even_if_the_session_moves_back() {
     let mut world = World::new();
     world.run(2_000);
     let session = world.open_session(1);
@@ -861,29 +858,29 @@ fn what_waits_for_room_when_its_session_has_moved_is_refused_though_the_session_
             leader.handle(now, Event::LinkBytes(second, revalidate()));
         }
         leader.handle(now, Event::LinkBytes(first, late.clone()));
-        assert_eq!(stalled(leader), 1, "it waits for room");
+        assert_eq!(stalled(leader), 1, "the request waits for log space");
         leader.handle(now, Event::LinkBytes(first, revalidate()));
         world.room(3, u64::MAX, false);
         world.run(500);
         let leader = &world.servers[&3];
         assert_eq!(stalled(leader), 0);
         let is_done = leader.core().pipeline().view().znode("/late").is_some();
-        assert_eq!(is_done, !is_late, "what did not come late is done");
+        assert_eq!(is_done, !is_late, "only a request that arrived before the move is executed");
     }
 }
 
 /// ZOOKEEPER-2845: a former leader has an unacknowledged proposal in memory and in its log. Both must drop it when the
 /// server rejoins.
 #[test]
-fn zookeeper_2845_what_only_an_earlier_leader_has_goes_when_it_follows() {
+fn zookeeper_2845_a_former_leader_drops_its_uncommitted_proposal_when_it_follows() {
     let mut world = World::new();
     world.run(2_000);
     let session = world.open_session(3);
     world.create(3, session, 1, "/kept");
     let (bodies, item) = creation(session, 2, "/lost", b"data");
     world.leave_behind(bodies, item);
-    assert!(world.servers[&3].core().pipeline().view().znode("/lost").is_some(), "it has decided so");
-    assert!(world.servers[&3].published_version().znode("/lost").is_none(), "and nobody has seen it");
+    assert!(world.servers[&3].core().pipeline().view().znode("/lost").is_some(), "applied by the leader");
+    assert!(world.servers[&3].published_version().znode("/lost").is_none(), "not visible to clients");
     let session = world.open_session(2);
     world.create(2, session, 1, "/new");
     world.up = BTreeSet::from([1, 2, 3]);
@@ -899,7 +896,7 @@ fn zookeeper_2845_what_only_an_earlier_leader_has_goes_when_it_follows() {
 /// it must show its history again to later leaders. Otherwise, with only two servers left, the other server would never
 /// get a quorum (seed 452268 of the simulator).
 #[test]
-fn a_log_that_cannot_be_cut_is_replaced_though_only_two_are_left() {
+fn a_snapshot_replaces_an_untruncatable_log_with_only_two_servers_left() {
     let mut world = World::new();
     world.run(2_000);
     let session = world.open_session(3);
@@ -915,7 +912,7 @@ fn a_log_that_cannot_be_cut_is_replaced_though_only_two_are_left() {
 /// A log that cannot be truncated must be replaced by a snapshot even if the leader has no data. The leader must
 /// distinguish a learner that hides its history to request a snapshot from one that has no history.
 #[test]
-fn a_log_that_cannot_be_cut_is_replaced_by_the_state_of_a_leader_that_has_none() {
+fn a_snapshot_replaces_an_untruncatable_log_even_if_the_leader_is_empty() {
     let mut world = World::new();
     world.run(2_000);
     assert_eq!(world.standings()[2], Standing::Leading);
@@ -927,7 +924,7 @@ fn a_log_that_cannot_be_cut_is_replaced_by_the_state_of_a_leader_that_has_none()
 /// ZOOKEEPER-4541, ZOOKEEPER-4712, ZOOKEEPER-4502: a server that stops leading or following may have applied records
 /// that are not yet on its disk. Its vote includes those records, so it must not vote until they are durable.
 #[test]
-fn zookeeper_4541_4712_4502_nobody_votes_before_the_log_has_what_was_applied() {
+fn zookeeper_4541_4712_4502_a_server_does_not_vote_until_applied_records_are_durable() {
     let mut world = World::new();
     world.run(2_000);
     let session = world.open_session(3);
@@ -938,7 +935,7 @@ fn zookeeper_4541_4712_4502_nobody_votes_before_the_log_has_what_was_applied() {
     world.create(3, session, 2, "/b");
     world.run(500);
     let server = &world.servers[&1];
-    assert!(server.core().pipeline().view().znode("/b").is_some(), "the others have decided it");
+    assert!(server.core().pipeline().view().znode("/b").is_some(), "the other servers committed the write");
     world.up = BTreeSet::from([1, 2]);
     for id in [1, 2] {
         let dial = world.links.remove(&id).unwrap().0;
@@ -946,9 +943,9 @@ fn zookeeper_4541_4712_4502_nobody_votes_before_the_log_has_what_was_applied() {
     }
     world.run(30_000);
     let server = &world.servers[&1];
-    assert!(matches!(member(server).role(), Role::Settling), "it is not in the election");
+    assert!(matches!(member(server).role(), Role::Settling), "the server sits out the election");
     assert!(server.core().log_durable() < server.core().log_end());
-    assert_ne!(world.standings()[1], Standing::Leading, "nobody can lead without its vote");
+    assert_ne!(world.standings()[1], Standing::Leading, "no quorum without server 1's vote");
     let last = server.core().log_end();
     world.logs.get_mut(&1).unwrap().1 = u64::MAX / 2;
     world.events.push_back((1, Event::durable(last)));
@@ -959,7 +956,7 @@ fn zookeeper_4541_4712_4502_nobody_votes_before_the_log_has_what_was_applied() {
 /// Any peer on the quorum port can announce a packet of the maximum length. The leader must allocate memory only for
 /// bytes that it has received, and must limit those.
 #[test]
-fn a_stranger_at_the_quorum_port_holds_little_memory() {
+fn an_unidentified_peer_on_the_quorum_port_uses_little_memory() {
     let mut world = World::new();
     world.run(2_000);
     let now = world.now();
@@ -991,18 +988,18 @@ mod sessions;
 mod strangers;
 
 #[test]
-fn a_learner_on_whom_its_leader_hangs_up_does_not_come_again_all_the_time() {
+fn a_learner_backs_off_when_the_leader_keeps_closing_its_connection() {
     let mut world = World::new();
     world.run(2_000);
     world.open_session(1);
-    let (dial, leader, link) = world.links.remove(&1).expect("it follows");
+    let (dial, leader, link) = world.links.remove(&1).expect("server 1 follows");
     world.events.extend([(1, Event::LeaderLost(dial)), (leader, Event::LinkClosed(link))]);
     world.refused.insert(1, 0);
     world.run(30_000);
     assert_eq!(world.standings(), [Standing::Looking, Standing::Following, Standing::Leading]);
     let often = world.refused[&1];
     // Expect about one attempt per second, more at first. Without backoff there would be 600, one per test step.
-    assert!((25..=60).contains(&often), "{often} times");
+    assert!((25..=60).contains(&often), "{often} connection attempts");
     world.refused.clear();
     world.run(2_000);
     assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);

@@ -124,7 +124,7 @@ mod tests {
             let waiting = next_write.iter().filter(|at| **at <= now).count() as u64;
             if gathering.holds(waiting, now) || waiting == 0 {
                 let arrivals = next_write.iter().copied().filter(|at| *at > now);
-                now = arrivals.chain(gathering.held_until()).min().expect("somebody writes, or the hold ends");
+                now = arrivals.chain(gathering.held_until()).min().expect("a client writes, or the hold ends");
                 continue;
             }
             let before = now;
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_that_come_back_soon_share_one_sync() {
+    fn clients_that_write_again_soon_share_one_sync() {
         let end = Instant(1_000_000);
         let (written, batches) = run(&mut Gathering::default(), &[100], end);
         assert_eq!((written, batches), (4000, 4000), "a lone client is never held");
@@ -157,7 +157,7 @@ mod tests {
 
     /// Holding a batch for writes that do not arrive in time must cost little throughput, whatever the clients' timing.
     #[test]
-    fn nobody_writes_much_less_than_without() {
+    fn holding_batches_costs_little_throughput_for_any_client_timing() {
         let end = Instant(2_000_000);
         for other in (20..=300).step_by(10) {
             for third in [None, Some(130), Some(170)] {
@@ -172,17 +172,17 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_long_for_those_who_do_not_come_back() {
+    fn batches_are_rarely_held_if_clients_do_not_write_again() {
         // Model clients that do not write again in time: each batch is held for a second write that never arrives.
         let mut gathering = Gathering::default();
         let (mut now, mut held) = (Instant(0), Duration::ZERO);
         for _ in 0..10_000 {
             gathering.answer(1, SYNC);
             if gathering.holds(1, now) {
-                let until = gathering.held_until().expect("it is held");
+                let until = gathering.held_until().expect("the batch is held");
                 assert!(until > now && until.since(now) <= SYNC);
                 (held, now) = (held + until.since(now), until);
-                assert!(!gathering.holds(1, now), "nor longer than that");
+                assert!(!gathering.holds(1, now), "the hold ends at its deadline");
             }
             assert_eq!(gathering.held_until(), None);
             now = now + SYNC;
@@ -191,25 +191,21 @@ mod tests {
     }
 
     #[test]
-    fn neither_a_crowd_nor_who_comes_late_is_held() {
+    fn batches_are_not_held_under_high_load_or_after_the_deadline() {
         let mut gathering = Gathering::default();
         gathering.answer(RECORDS_MAX, SYNC);
         assert!(!gathering.holds(1, Instant(0)));
         gathering.answer(2, SYNC);
         assert!(!gathering.holds(0, Instant(0)), "there is nothing to hold");
-        assert_eq!(gathering.held_until(), None, "and nobody to wake");
-        assert!(!gathering.holds(1, Instant(150)), "the time for it is over");
-        assert_eq!(gathering.skip_next, 1, "and the guess has failed, though nobody was held");
+        assert_eq!(gathering.held_until(), None, "no timer is set");
+        assert!(!gathering.holds(1, Instant(150)), "the deadline has passed");
+        assert_eq!(gathering.skip_next, 1, "the prediction counts as failed although no batch was held");
         gathering.answer(2, SYNC);
         assert!(gathering.holds(1, Instant(0)));
         gathering.release();
-        assert_eq!(gathering.held_until(), None, "it went because it was long enough");
+        assert_eq!(gathering.held_until(), None, "releasing the batch clears the deadline");
         gathering.answer(2, Duration::from_secs(1));
         assert!(gathering.holds(1, Instant(0)));
-        assert_eq!(
-            gathering.held_until(),
-            Some(Instant(0) + HOLD_MAX),
-            "a device that hangs holds nobody as long again"
-        );
+        assert_eq!(gathering.held_until(), Some(Instant(0) + HOLD_MAX), "the hold is capped after a slow sync");
     }
 }

@@ -58,7 +58,7 @@ fn run(replica: &mut Replica, now: Now) -> Vec<ToShard> {
             }
             Action::Log(Command::Snapshot(_)) => {}
             Action::ToShard(_, message) => told.push(message),
-            _ => panic!("a server that stands alone speaks to nobody"),
+            _ => panic!("a standalone server has no peers"),
         }
     }
     told
@@ -87,14 +87,14 @@ fn open_session(replica: &mut Replica) -> SessionId {
 }
 
 #[test]
-fn a_session_that_is_heard_lives_while_writes_wait_for_the_log() {
+fn an_active_session_stays_alive_while_writes_wait_for_the_log() {
     let mut replica = replica();
     replica.handle(at(0), Event::room(SESSION_RESERVE_BYTES + (64 << 10), false));
     let session = open_session(&mut replica);
     let body = vec![0; 1 << 20];
     let write = Write::alone(CONNECTION, session, 1, OpCode::SET_DATA, &body);
     replica.handle(at(1), items(vec![ShardItem::Write(write)], body));
-    assert!(run(&mut replica, at(1)).is_empty() && !replica.is_drained(), "the write waits for room");
+    assert!(run(&mut replica, at(1)).is_empty() && !replica.is_drained(), "the write waits for log space");
     for secs in (5..=100).step_by(5) {
         let now = at(secs);
         replica.handle(now, items(vec![heard(session, now)], Vec::new()));
@@ -105,21 +105,21 @@ fn a_session_that_is_heard_lives_while_writes_wait_for_the_log() {
     for secs in 200..=203 {
         replica.handle(at(secs), Event::Tick);
     }
-    assert!(!replica.core().pipeline().sessions().is_live(session), "nobody heard of it any more");
+    assert!(!replica.core().pipeline().sessions().is_live(session), "a silent session expires");
 }
 
 /// A connection whose session has ended must be closed, no matter why it stayed open. Its client believes that it still
 /// holds its locks.
 #[test]
-fn a_connection_without_its_session_is_closed_when_its_client_is_heard() {
+fn a_connection_that_lost_its_session_is_closed_on_client_activity() {
     let mut replica = replica();
     replica.handle(at(0), Event::room(1 << 30, false));
     let session = open_session(&mut replica);
     replica.handle(at(1), items(vec![heard(session, at(1))], Vec::new()));
-    assert!(run(&mut replica, at(1)).is_empty(), "it is alive");
+    assert!(run(&mut replica, at(1)).is_empty(), "the session is alive");
     replica.handle(at(2), items(vec![heard(SessionId(77), at(2))], Vec::new()));
     let told = run(&mut replica, at(2));
-    let [ToShard::Published(published)] = told.as_slice() else { panic!("it is told something else") };
+    let [ToShard::Published(published)] = told.as_slice() else { panic!("expected one Published message") };
     let close = published.segments[0].replies[0].iter().map(|reply| (reply.connection, reply.kind.clone()));
     assert_eq!(close.collect::<Vec<_>>(), [(CONNECTION, ReplyKind::Close)]);
     // The session moves to another connection, so the first one no longer keeps it alive.
@@ -132,13 +132,13 @@ fn a_connection_without_its_session_is_closed_when_its_client_is_heard() {
         replica.handle(at(secs), items(vec![heard(session, at(secs))], Vec::new()));
         replica.handle(at(secs), Event::Tick);
         let told = run(&mut replica, at(secs));
-        assert!(!told.is_empty(), "nobody closes it after {secs} s");
+        assert!(!told.is_empty(), "the old connection is not closed after {secs} s");
     }
     assert!(!replica.core().pipeline().sessions().is_live(session));
 }
 
 #[test]
-fn requests_are_measured_until_their_batch_leaves_and_transactions_until_they_are_seen() {
+fn queue_latency_ends_at_batch_launch_and_apply_latency_at_publication() {
     let mut replica = replica();
     replica.handle(at(0), Event::room(1 << 30, false));
     let session = open_session(&mut replica);
@@ -150,8 +150,8 @@ fn requests_are_measured_until_their_batch_leaves_and_transactions_until_they_ar
     };
     let append = |replica: &mut Replica| match replica.poll_action() {
         Some(Action::Log(Command::Append(batch))) => batch.last(),
-        Some(_) => panic!("something else is to be done"),
-        None => panic!("nothing is to be done"),
+        Some(_) => panic!("expected an append, got another action"),
+        None => panic!("expected an append, got no action"),
     };
     // The first write is launched at once. The second write reaches the replica one second after its shard sent it. It
     // waits until the first is durable, and then briefly in case the first client writes again.
@@ -160,15 +160,15 @@ fn requests_are_measured_until_their_batch_leaves_and_transactions_until_they_ar
     let first = append(&mut replica);
     replica.handle(at(12), write(2, at(11).instant));
     replica.settle(at(12));
-    assert!(replica.poll_action().is_none(), "one batch is on its way at a time");
+    assert!(replica.poll_action().is_none(), "only one batch is in flight at a time");
     replica.handle(at(15), Event::durable(first));
     replica.settle(at(15));
     let Some(Action::ToShard(0, ToShard::Published(published))) = replica.poll_action() else {
-        panic!("the first batch is to be seen")
+        panic!("the first batch must be published")
     };
     assert_eq!(published.decided, at(15).instant);
     assert!(replica.poll_action().is_none(), "the second batch is held");
-    let held_until = replica.next_timer().expect("a batch that is held ends that by itself");
+    let held_until = replica.next_timer().expect("a held batch sets a timer");
     assert!(held_until > at(15).instant && held_until < at(16).instant);
     replica.settle(at(16));
     let second = append(&mut replica);
@@ -268,14 +268,14 @@ fn with_ephemerals(count: usize) -> (Replica, Log, SessionId) {
 
 /// A closeSession record contains the paths of the ephemerals. It must not be given to a log that has no space for it.
 #[test]
-fn the_end_of_a_session_with_many_ephemerals_waits_for_room_for_all_of_it() {
+fn closing_a_session_with_many_ephemerals_waits_for_log_space_for_the_whole_record() {
     let (mut replica, mut log, session) = with_ephemerals(1000);
     log.room(&mut replica, at(2), 100 << 10, true);
     write(&mut replica, at(2), session, 9999, OpCode::CLOSE_SESSION, Vec::new());
-    assert_eq!(log.run(&mut replica, at(2)), [ErrorCode::SYSTEM_ERROR.0], "there is no room, and the disk is full");
+    assert_eq!(log.run(&mut replica, at(2)), [ErrorCode::SYSTEM_ERROR.0], "no log space, and the disk is full");
     log.room(&mut replica, at(2), 100 << 10, false);
     write(&mut replica, at(2), session, 10_000, OpCode::CLOSE_SESSION, Vec::new());
-    assert!(log.run(&mut replica, at(2)).is_empty(), "it waits");
+    assert!(log.run(&mut replica, at(2)).is_empty(), "the close waits for log space");
     log.room(&mut replica, at(3), 300 << 10, false);
     assert_eq!(log.run(&mut replica, at(3)), [0]);
     assert_eq!(replica.published_version().ephemerals(session).count(), 0);
@@ -283,7 +283,7 @@ fn the_end_of_a_session_with_many_ephemerals_waits_for_room_for_all_of_it() {
 
 /// The same space check applies to expired sessions.
 #[test]
-fn expired_sessions_end_as_far_as_there_is_room_and_the_others_when_there_is_more() {
+fn expired_sessions_are_closed_as_log_space_becomes_available() {
     let (mut replica, mut log, session) = with_ephemerals(1000);
     let others: Vec<SessionId> = (0..300).map(|_| open_session(&mut replica)).collect();
     log.run(&mut replica, at(1));
@@ -308,7 +308,7 @@ fn expired_sessions_end_as_far_as_there_is_room_and_the_others_when_there_is_mor
 /// An ACL with `auth` entries expands to the client's authenticated identities, so its record is longer than the
 /// request.
 #[test]
-fn a_list_that_grows_is_given_room_for_all_of_it() {
+fn the_log_space_check_includes_expanded_auth_acl_entries() {
     let mut replica = replica();
     let mut log = Log { admit_through: 0, given: 0 };
     log.room(&mut replica, at(0), 1 << 40, false);
@@ -324,7 +324,7 @@ fn a_list_that_grows_is_given_room_for_all_of_it() {
 
 /// The replica uses the granted log space up to the last block, and never exceeds it.
 #[test]
-fn writes_of_any_length_are_never_given_to_a_log_without_room_for_them() {
+fn writes_of_any_length_never_exceed_the_granted_log_space() {
     let mut random = 1_u64;
     let mut draw = |bound: u64| {
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -360,7 +360,7 @@ fn writes_of_any_length_are_never_given_to_a_log_without_room_for_them() {
 /// A disk that has no space for another segment (for example, with 90 MB free) still accepts writes into the current
 /// segment. The log counts as exhausted only when a write no longer fits there.
 #[test]
-fn a_disk_is_called_full_when_writes_are_refused() {
+fn the_disk_is_reported_full_only_when_writes_are_refused() {
     let mut replica = replica();
     let mut log = Log { admit_through: 0, given: 0 };
     log.room(&mut replica, at(0), 1 << 40, false);
@@ -397,12 +397,12 @@ fn writes_are_refused_while_memory_is_short_and_resume_when_there_is_more() {
     };
     assert_eq!(create_at(&mut replica, GIB / 2), [0]);
     assert_eq!(create_at(&mut replica, GIB / 5 * 4), [ErrorCode::SYSTEM_ERROR.0]);
-    assert_eq!(create_at(&mut replica, GIB / 10 * 7), [ErrorCode::SYSTEM_ERROR.0], "it does not change back and forth");
+    assert_eq!(create_at(&mut replica, GIB / 10 * 7), [ErrorCode::SYSTEM_ERROR.0], "the limit has hysteresis");
     assert_eq!(create_at(&mut replica, GIB / 2), [0]);
     assert!(!replica.wants_memory_measured());
     for xid in 100..130 {
         let body = create(&format!("/{xid}"), &vec![7; 1 << 20], AclList::OPEN, 0);
         write(&mut replica, at(1), session, xid, OpCode::CREATE, body);
     }
-    assert!(replica.wants_memory_measured(), "clients can write much between two ticks");
+    assert!(replica.wants_memory_measured(), "heavy writes trigger a measurement before the next tick");
 }

@@ -89,7 +89,7 @@ fn writes_reads_and_names_with_direct_io() {
 }
 
 #[test]
-fn writes_are_made_durable_in_either_way() {
+fn writes_are_made_durable_in_both_durability_modes() {
     for durability in [Durability::WriteThrough, Durability::WriteThenSync] {
         let folder = folder();
         let options = Options { durability: Some(durability), ..Options::default() };
@@ -106,7 +106,7 @@ fn writes_reads_and_names_without_direct_io() {
 }
 
 #[test]
-fn snapshots_stand_in_their_own_folder_if_they_have_one() {
+fn snapshots_are_stored_in_the_snapshot_folder_if_one_is_configured() {
     let (log, data) = (folder(), folder());
     let options = Options { snapshot_folder: Some(data.path().to_owned()), ..Options::default() };
     let names = ["log.0000000000000001", "snapshot.0000000000000005", "currentEpoch", "log.marker"];
@@ -147,7 +147,7 @@ fn snapshots_stand_in_their_own_folder_if_they_have_one() {
 /// An epoch file in the wrong folder must stop the startup. Otherwise the member would forget its accepted epoch, and
 /// could accept a second leader for the same epoch.
 #[test]
-fn a_folder_that_becomes_the_logs_alone_must_not_keep_what_was_promised() {
+fn epoch_and_install_files_in_a_separate_log_folder_prevent_startup() {
     for name in ["epochs.1", "epochs.2", "acceptedEpoch", "snapshot.0000000000000005.install"] {
         let (log, data) = (folder(), folder());
         for name in [name, "log.0000000000000001", "log.marker"] {
@@ -157,13 +157,13 @@ fn a_folder_that_becomes_the_logs_alone_must_not_keep_what_was_promised() {
         let error = Ring::open(log.path(), &options).err().expect("refused").to_string();
         let expected = format!("{name} in {} must be in {}", log.path().display(), data.path().display());
         assert!(error.starts_with(&expected), "{error}");
-        fs::rename(log.path().join(name), data.path().join(name)).expect("moved as told");
+        fs::rename(log.path().join(name), data.path().join(name)).expect("moved as the error advises");
         assert_eq!(Ring::open(log.path(), &options).expect("opens").list().expect("listed").len(), 3);
     }
 }
 
 #[test]
-fn files_go_and_names_are_synced_in_the_background_in_both_folders() {
+fn file_removal_and_directory_sync_run_in_the_background_in_both_folders() {
     let (log, data) = (folder(), folder());
     let options = Options { snapshot_folder: Some(data.path().to_owned()), ..Options::default() };
     let mut ring = Ring::open(log.path(), &options).expect("opens");
@@ -197,7 +197,7 @@ fn files_go_and_names_are_synced_in_the_background_in_both_folders() {
 }
 
 #[test]
-fn both_ways_of_durability_write_the_same() {
+fn both_durability_modes_write_the_same_bytes() {
     for durability in [Durability::WriteThrough, Durability::WriteThenSync] {
         let folder = folder();
         let options = Options { durability: Some(durability), ..Options::default() };
@@ -250,7 +250,7 @@ fn the_doorbell_ends_a_wait_for_a_message() {
     receiver.attach_doorbell(&ring.doorbell());
     let feeder = thread::spawn(move || {
         for message in 0..1000 {
-            sender.send_blocking(message).expect("the receiver lives");
+            sender.send_blocking(message).expect("the receiver is alive");
         }
     });
     let (mut batch, mut done) = (Vec::new(), Vec::new());
@@ -276,27 +276,27 @@ fn ring_when_asleep(ring: &Ring) -> thread::JoinHandle<()> {
 }
 
 #[test]
-fn a_pause_ends_with_its_time_the_doorbell_or_an_operation() {
+fn a_pause_ends_on_timeout_doorbell_or_completion() {
     let folder = folder();
     let mut ring = open(folder.path());
     let begun = Instant::now();
     ring.pause(Duration::from_millis(5));
-    assert!(begun.elapsed() >= Duration::from_millis(5), "there was nothing to wake it");
+    assert!(begun.elapsed() >= Duration::from_millis(5), "the pause ended early");
     let (long, mut done) = (Duration::from_secs(60), Vec::new());
     let ringer = ring_when_asleep(&ring);
     ring.pause(long);
-    ring.wait(true, &mut done).expect("it was rung");
+    ring.wait(true, &mut done).expect("the doorbell rang");
     ringer.join().expect("rang");
     let file = ring.create("file", 1 << 20).expect("created");
     ring.submit(file, Operation::Sync, 7).expect("taken");
     ring.pause(long);
     ring.wait(true, &mut done).expect("waits");
     assert_eq!(done.iter().map(|completion| completion.token).collect::<Vec<_>>(), [7]);
-    assert!(begun.elapsed() < long, "something was slept through");
+    assert!(begun.elapsed() < long, "a wake-up was missed");
 }
 
 #[test]
-fn a_spinning_wait_sleeps_in_the_end() {
+fn a_spinning_wait_eventually_sleeps() {
     let folder = folder();
     let options = Options { spin: Duration::from_micros(200), ..Options::default() };
     let mut ring = Ring::open(folder.path(), &options).expect("opens");
@@ -306,7 +306,7 @@ fn a_spinning_wait_sleeps_in_the_end() {
 }
 
 #[test]
-fn no_room_is_told_from_other_failures() {
+fn a_full_disk_is_distinguished_from_other_failures() {
     for errno in [libc::ENOSPC, libc::EDQUOT] {
         let error = disk_error("write", "log", 4096, &io::Error::from_raw_os_error(errno));
         assert_eq!(error, DiskError::Full { file: "log".to_owned() });

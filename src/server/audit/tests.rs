@@ -190,7 +190,7 @@ fn a_flood_leaves_room_for_other_sessions_and_addresses() {
     queue.offer((0..20_000).map(|_| record("fd00::1", 1, "/a")));
     assert!(!is_accepted("fd00::1", 1) && is_accepted("fd00::1", 2));
     queue.offer((0..20_000).map(|number| record(&format!("fd00::{number:x}"), 10 + number, "/a")));
-    assert!(!is_accepted("fd00::ffff", 3), "one host has all addresses of its network");
+    assert!(!is_accepted("fd00::ffff", 3), "all addresses of an IPv6 network count as one host");
     assert!(is_accepted("fd01::1", 4) && is_accepted("10.0.0.1", 5));
     let counts = queue.counts();
     assert_eq!(counts.accepted + counts.dropped, 40_005);

@@ -39,16 +39,16 @@ fn lose<T>(part: &str, options: impl Fn(&mut Options), panic: impl Fn(&Server) -
         let _cause = panic(&server.node().running().as_ref().expect("runs").server);
         let begin = clock::now();
         let failure = (1..).find_map(|version| {
-            assert!(clock::now().since(begin) < PATIENCE, "the server never noticed");
+            assert!(clock::now().since(begin) < PATIENCE, "the server did not detect the panic");
             server.set("/before", b"kept", version).err()
         });
         let error = failure.expect("fails");
-        assert!(clock::now().since(begin) < PATIENCE, "not by waiting in vain");
+        assert!(clock::now().since(begin) < PATIENCE, "the request must fail without timing out");
         assert!(
             matches!(error.kind(), ErrorKind::ServerFailed(ServerFailed::Panicked(name)) if name == part),
             "{error}"
         );
-        assert!(matches!(server.get("/before").expect_err("it has ended").kind(), ErrorKind::NotRunning));
+        assert!(matches!(server.get("/before").expect_err("the server has stopped").kind(), ErrorKind::NotRunning));
         server.start().expect("starts again");
         assert_eq!(server.get("/before").expect("there").0, b"kept");
     }
@@ -56,11 +56,11 @@ fn lose<T>(part: &str, options: impl Fn(&mut Options), panic: impl Fn(&Server) -
 
 fn tell_replica(server: &Server, item: ShardItem, bodies: Vec<u8>) {
     let batch = ShardBatch { bodies, items: vec![item] };
-    assert!(server.replica_inbox().send_blocking(ToReplicaInbox::Shard(batch)).is_ok(), "the replica lives");
+    assert!(server.replica_inbox().send_blocking(ToReplicaInbox::Shard(batch)).is_ok(), "the replica is running");
 }
 
 #[test]
-fn a_shard_that_panics_ends_the_server() {
+fn a_shard_panic_stops_the_server() {
     lose(
         "zoo-shard-0",
         |_| (),
@@ -86,7 +86,7 @@ fn a_shard_that_panics_ends_the_server() {
 }
 
 #[test]
-fn a_replica_that_panics_ends_the_server() {
+fn a_replica_panic_stops_the_server() {
     lose(
         "zoo-replica",
         |_| (),
@@ -99,12 +99,12 @@ fn a_replica_that_panics_ends_the_server() {
 }
 
 #[test]
-fn a_log_that_panics_ends_the_server() {
+fn a_log_thread_panic_stops_the_server() {
     lose("zoo-log", |options| options.fault = Some("panic:40".parse().expect("a fault")), |_| ());
 }
 
 #[test]
-fn a_disk_that_fails_is_named() {
+fn a_disk_failure_is_reported_as_a_disk_error() {
     let server = ZookeeperServer::builder().temporary().build().expect("built");
     start_with(&server, Hosting::Embedded, |options| options.fault = Some("write:40".parse().expect("a fault")));
     let error = (0..1000).find_map(|number| server.create(&format!("/{number}"), b"", 0).err()).expect("fails");

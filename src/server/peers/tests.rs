@@ -21,7 +21,7 @@ fn on_executor<F: Future<Output = ()> + 'static>(name: &str, make: impl FnOnce()
     let executor = spawn(name, None, executor::Options::default(), move || async move {
         timeout(Duration::from_secs(60), make()).await.expect("the test ends in time");
     });
-    executor.expect("starts").join().expect("ends well");
+    executor.expect("starts").join().expect("no panic");
 }
 
 fn listen() -> Listener {
@@ -65,13 +65,13 @@ impl Server {
 
     async fn next(&mut self) -> Event {
         while self.heard.is_empty() {
-            timeout(LIMIT, poll_fn(|cx| self.peers.poll_ready(cx))).await.expect("something is heard in time");
+            timeout(LIMIT, poll_fn(|cx| self.peers.poll_ready(cx))).await.expect("an event arrives in time");
             self.heard.extend(self.peers.take());
             // Skip connect and disconnect events unless the test asks for them.
             self.heard
                 .retain(|event| !self.skips_peers || !matches!(event, Event::PeerConnected(_) | Event::PeerLost(_)));
         }
-        self.heard.pop_front().expect("something was heard")
+        self.heard.pop_front().expect("an event was received")
     }
 
     async fn notification(&mut self) -> (i64, Vec<u8>) {
@@ -152,7 +152,7 @@ impl Other {
                 other.bytes.drain(..len);
                 return (other, hello.server.0);
             }
-            assert!(other.more().await, "the handshake comes whole");
+            assert!(other.more().await, "the complete handshake arrives");
         }
     }
 
@@ -195,7 +195,7 @@ async fn connect(port: u16) -> Stream {
 }
 
 #[test]
-fn votes_go_both_ways_whoever_speaks_first() {
+fn votes_are_delivered_both_ways_regardless_of_which_peer_sends_first() {
     on_executor("votes-both", || async {
         for first in [1, 2] {
             let ports = [listen(), listen()];
@@ -246,9 +246,9 @@ fn the_smaller_id_is_dialled_back_and_the_last_vote_is_sent_again() {
 
         drop(second);
         let (_, id) = Other::accept(&theirs).await;
-        assert_eq!(id, 1, "a connection that breaks is asked for again");
+        assert_eq!(id, 1, "the server redials after the connection breaks");
         let mut third = Other::dial(own_port, 9, their_port).await;
-        assert_eq!(third.vote().await.as_deref(), Some(&b"newer"[..]), "it may not have arrived");
+        assert_eq!(third.vote().await.as_deref(), Some(&b"newer"[..]), "the last vote is sent again");
     });
 }
 
@@ -263,7 +263,7 @@ fn the_larger_id_makes_the_connection() {
         let mut announced = Other::dial(own_port, 2, their_port).await;
         assert_eq!(announced.vote().await, None);
         let (other, id) = Other::accept(&theirs).await;
-        assert_eq!(id, 5, "dialled back, though there is nothing to tell yet");
+        assert_eq!(id, 5, "the server dials back even without a vote to send");
         other.send(b"hello").await;
         assert_eq!(server.notification().await, (2, b"hello".to_vec()));
 
@@ -279,7 +279,7 @@ fn the_larger_id_makes_the_connection() {
 }
 
 #[test]
-fn a_server_that_comes_late_hears_the_newest_vote_only() {
+fn a_peer_that_starts_late_receives_only_the_newest_vote() {
     on_executor("votes-late", || async {
         let (own, their_port) = (listen(), free_port());
         let members = membership(&[(5, 1, own.local_addr().port()), (2, 2, their_port)]);
@@ -295,14 +295,14 @@ fn a_server_that_comes_late_hears_the_newest_vote_only() {
 }
 
 #[test]
-fn it_is_told_who_can_be_reached() {
+fn peers_are_reported_as_connected_or_lost() {
     on_executor("votes-reach", || async {
         let (own, their_port) = (listen(), free_port());
         let members = membership(&[(5, 1, own.local_addr().port()), (2, 2, their_port)]);
         let mut server = Server::start(options(5, &members), vec![own]);
         server.skips_peers = false;
         server.notify(2, b"vote");
-        assert!(matches!(server.next().await, Event::PeerLost(ServerId(2))), "nobody listens");
+        assert!(matches!(server.next().await, Event::PeerLost(ServerId(2))), "the peer is not listening");
         let theirs = Listener::bind(SocketAddr::from(([127, 0, 0, 1], their_port)), 8).expect("still free");
         let (other, _) = Other::accept(&theirs).await;
         // Each failed connection attempt reports the peer as lost.
@@ -310,7 +310,7 @@ fn it_is_told_who_can_be_reached() {
             match server.next().await {
                 Event::PeerLost(ServerId(2)) => {}
                 Event::PeerConnected(ServerId(2)) => break,
-                other => panic!("not {}", name(&other)),
+                other => panic!("unexpected event: {}", name(&other)),
             }
         }
         drop(other);
@@ -337,7 +337,7 @@ impl Silent {
     /// Empties the accept queue, so that later connection attempts succeed.
     async fn answers(self) -> Listener {
         for _ in &self.waiting {
-            self.port.accept().await.expect("one that waited");
+            self.port.accept().await.expect("a queued connection");
         }
         self.port
     }
@@ -366,7 +366,7 @@ fn a_server_that_is_removed_and_added_again_is_dialled_again() {
         server.peers.configure(both, None);
         server.notify(2, b"new");
         for _ in 0..2 {
-            assert!(matches!(server.next().await, Event::PeerLost(ServerId(2))), "dialled in vain");
+            assert!(matches!(server.next().await, Event::PeerLost(ServerId(2))), "the dial fails");
         }
         let (mut other, _) = Other::accept(&theirs.answers().await).await;
         assert_eq!(other.vote().await.as_deref(), Some(&b"new"[..]));
@@ -374,7 +374,7 @@ fn a_server_that_is_removed_and_added_again_is_dialled_again() {
 }
 
 #[test]
-fn a_connection_that_breaks_while_dials_still_wait_is_asked_for_again() {
+fn a_broken_connection_is_redialed_while_earlier_dials_are_pending() {
     on_executor("votes-waiting", || async {
         let (own, theirs) = (listen(), Silent::new().await);
         let (own_port, their_port) = (own.local_addr().port(), theirs.port.local_addr().port());
@@ -399,7 +399,7 @@ async fn becomes(is_open: bool, address: SocketAddr) {
             sleep(Duration::from_millis(1)).await;
         }
     };
-    timeout(LIMIT, change).await.unwrap_or_else(|| panic!("{address} is open: not {is_open} in time"));
+    timeout(LIMIT, change).await.unwrap_or_else(|| panic!("{address} did not reach open={is_open} in time"));
 }
 
 /// Checks that a peer can connect to `address` and deliver its vote.
@@ -410,7 +410,7 @@ async fn takes_votes(server: &mut Server, address: SocketAddr) {
 }
 
 #[test]
-fn another_election_address_is_opened_beside_the_one_before() {
+fn a_new_election_address_is_opened_alongside_the_existing_one() {
     on_executor("votes-address", || async {
         let own = listen();
         let port = own.local_addr().port();
@@ -439,7 +439,7 @@ fn another_election_address_is_opened_beside_the_one_before() {
 }
 
 #[test]
-fn rubbish_and_floods_harm_nobody() {
+fn the_election_port_survives_malformed_messages_and_floods() {
     on_executor("votes-rubbish", || async {
         let (own, theirs) = (listen(), listen());
         let (own_port, their_port) = (own.local_addr().port(), theirs.local_addr().port());
@@ -457,7 +457,7 @@ fn rubbish_and_floods_harm_nobody() {
             stream.write_all(rubbish).await.expect("written");
             assert!(!Other::new(stream).more().await, "closed");
         }
-        assert_eq!(Other::dial(own_port, 1, their_port).await.vote().await, None, "our own number");
+        assert_eq!(Other::dial(own_port, 1, their_port).await.vote().await, None, "our own id is rejected");
         // Frames with an invalid length close the connection.
         for length in [0_i32, -1, FRAME_MAX as i32 + 1] {
             let mut other = Other::dial(own_port, 9, their_port).await;
@@ -480,7 +480,7 @@ fn rubbish_and_floods_harm_nobody() {
                 break;
             }
         }
-        assert!(count < 5000, "the newest of many count: {count}");
+        assert!(count < 5000, "older votes of a flood must be dropped, but {count} arrived");
         // A frame of the maximum size is accepted.
         let largest = vec![7; FRAME_MAX];
         other.send(&largest).await;
@@ -493,7 +493,7 @@ fn rubbish_and_floods_harm_nobody() {
 }
 
 #[test]
-fn a_stranger_is_answered_while_it_is_there() {
+fn a_server_outside_the_configuration_gets_votes_until_it_is_evicted() {
     on_executor("votes-stranger", || async {
         let own = listen();
         let own_port = own.local_addr().port();
@@ -527,16 +527,16 @@ fn a_stranger_is_answered_while_it_is_there() {
 fn stream() -> (Sender<Piece>, Start) {
     let (made, pieces) = inbox::channel(2);
     let mut turns = [None, Some(LearnerStream::new(pieces, Rc::default()))].into_iter();
-    (made, Box::new(move || Ok(turns.next().expect("it begins once"))))
+    (made, Box::new(move || Ok(turns.next().expect("the stream starts only once"))))
 }
 
 #[test]
-fn learners_come_speak_and_go() {
+fn learners_connect_exchange_data_and_disconnect() {
     on_executor("links", || async {
         let port = free_port();
         let mut server = Server::start(options(1, &membership(&[(1, port, 1)])), Vec::new());
         let refused = Stream::connect(SocketAddr::from(([127, 0, 0, 1], port)), LIMIT).await;
-        assert!(refused.is_err(), "the port is closed until it is wanted");
+        assert!(refused.is_err(), "the port is closed until listening is enabled");
         for _ in 0..3 {
             server.peers.listen(true);
             let learner = connect(port).await;
@@ -581,14 +581,14 @@ fn learners_come_speak_and_go() {
             let other = connect(port).await;
             let _ = server.opened().await;
             server.peers.listen(false);
-            assert!(!Other::new(other).more().await, "every link ends with the port");
+            assert!(!Other::new(other).more().await, "closing the port closes every link");
             server.hears_nothing().await;
         }
     });
 }
 
 #[test]
-fn a_part_of_the_log_goes_between_packets_and_a_broken_one_ends_the_link() {
+fn a_log_stream_is_sent_in_order_with_packets_and_its_failure_closes_the_link() {
     on_executor("links-log", || async {
         let port = free_port();
         let mut server = Server::start(options(1, &membership(&[(1, port, 1)])), Vec::new());
@@ -624,7 +624,7 @@ fn a_part_of_the_log_goes_between_packets_and_a_broken_one_ends_the_link() {
 }
 
 #[test]
-fn a_learner_that_does_not_read_is_cut_off() {
+fn a_learner_that_does_not_read_is_disconnected() {
     on_executor("links-full", || async {
         let port = free_port();
         let options = PeerOptions { link_bytes_max: 1 << 20, ..options(1, &membership(&[(1, port, 1)])) };
@@ -651,7 +651,7 @@ fn a_learner_that_does_not_read_is_cut_off() {
 
 /// The shared budget applies although no single queue exceeds the limit for one link.
 #[test]
-fn learners_without_a_vote_share_what_may_be_queued() {
+fn non_voting_learners_share_a_send_queue_budget() {
     on_executor("links-shared", || async {
         let port = free_port();
         let mut server = Server::start(options(1, &membership(&[(1, port, 1)])), Vec::new());
@@ -674,7 +674,7 @@ fn learners_without_a_vote_share_what_may_be_queued() {
         server.peers.links.limit_queues(rank, max);
         assert!(
             matches!(server.next().await, Event::LinkClosed(of) if of == links[1]),
-            "the longest queue of a stranger"
+            "the non-member with the longest queue is disconnected"
         );
         server.peers.links.limit_queues(rank, max);
         server.hears_nothing().await;
@@ -723,7 +723,7 @@ fn a_leader_is_dialled_until_it_opens_its_port() {
 }
 
 #[test]
-fn a_leader_that_is_not_there_is_lost() {
+fn an_unreachable_leader_is_reported_as_lost() {
     on_executor("leader-lost", || async {
         let options = PeerOptions {
             dial_pause: Duration::from_millis(5),

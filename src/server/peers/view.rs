@@ -77,12 +77,12 @@ mod tests {
     }
 
     #[test]
-    fn both_configurations_count_and_a_removed_server_knows_itself() {
+    fn the_view_covers_both_configurations_and_a_removed_server_keeps_its_address() {
         let members = |text: &str| Arc::new(Membership::parse_text(text).unwrap());
         let first = members("server.1=a:1:2\nserver.2=b:1:2");
         let view = View::new(&PeerOptions::new(ServerId(1), first.clone()));
         view.configure(ServerId(1), first, Some(members("server.2=x:1:2\nserver.3=c:1:2\nversion=5")));
-        assert_eq!(view.member(ServerId(2)).unwrap().addresses[0].quorum.host, "b", "what holds counts first");
+        assert_eq!(view.member(ServerId(2)).unwrap().addresses[0].quorum.host, "b", "the active config wins");
         assert!(view.is_member(ServerId(3)) && !view.is_member(ServerId(4)));
         // A removed server keeps its address until a configuration gives it another.
         view.configure(ServerId(1), members("server.2=x:1:2\nserver.3=c:1:2\nversion=5"), None);

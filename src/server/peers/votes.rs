@@ -430,7 +430,7 @@ impl Votes {
                 }
                 Some(Ok(hello)) => match Rc::try_unwrap(stream) {
                     Ok(stream) => votes.introduced(hello, stream, bytes),
-                    Err(_) => panic!("a stream is held by its handshake only"),
+                    Err(_) => panic!("only the handshake may hold a reference to the stream"),
                 },
             }
         });

@@ -66,28 +66,28 @@ mod tests {
     }
 
     #[test]
-    fn only_whole_frames_are_looked_through_and_whatever_they_hold() {
+    fn first_path_needs_a_complete_frame_and_tolerates_any_content() {
         let get = request(OpCode::GET_DATA, "/a/path");
         assert_eq!(first_path(&get), Some((&b"/a/path"[..], get.len())));
         for len in 0..get.len() {
-            assert_eq!(first_path(&get[..len]), None, "{len} bytes of it");
+            assert_eq!(first_path(&get[..len]), None, "only {len} bytes of the frame");
         }
         for body in [&b""[..], b"1234567", &[0; 8], &[0xff; 12], &[0x7f; 12]] {
             let frame = frame(body);
             assert_eq!(first_path(&frame), Some((&b""[..], frame.len())), "no path, but a frame: {body:?}");
         }
         assert_eq!(first_path(&frame(&[0; 8])[..3]), None);
-        assert_eq!(first_path(&(-1_i32).to_be_bytes()), None, "no length");
+        assert_eq!(first_path(&(-1_i32).to_be_bytes()), None, "negative length");
         let long = request(OpCode::GET_DATA, &"x".repeat(PATH_LEN_MAX + 1));
         assert_eq!(first_path(&long), Some((&b""[..], long.len())));
     }
 
     #[test]
-    fn as_many_requests_as_are_looked_for_together() {
+    fn look_ahead_covers_a_bounded_number_of_requests_and_skips_small_trees() {
         let mut tree = Tree::new(Options::default());
         let get = request(OpCode::GET_DATA, "/7");
         let many = get.repeat(AHEAD_MAX + 5);
-        assert_eq!(look_ahead(tree.view(), &many), 0, "a small tree is in the caches");
+        assert_eq!(look_ahead(tree.view(), &many), 0, "a small tree needs no prefetching");
         for number in 1..=ZNODES_MIN as i64 {
             let path = format!("/{number}");
             let zxid = Zxid(number);

@@ -101,22 +101,22 @@ mod tests {
     }
 
     #[test]
-    fn those_who_ask_meanwhile_share_the_next_answer() {
+    fn clients_that_ask_during_a_running_command_share_the_next_response() {
         let mut askers = Askers::default();
-        assert_eq!(askers.begin(Word::Stat), None, "nobody asks");
+        assert_eq!(askers.begin(Word::Stat), None, "no client is waiting");
         assert!(askers.add(Word::Stat, asker(0)));
-        let first = askers.begin(Word::Stat).expect("somebody asks");
+        let first = askers.begin(Word::Stat).expect("a client is waiting");
         for slot in 1..=50 {
             assert!(askers.add(Word::Stat, asker(slot)));
-            assert_eq!(askers.begin(Word::Stat), None, "one at a time");
+            assert_eq!(askers.begin(Word::Stat), None, "a command runs only once at a time");
         }
         assert!(askers.add(Word::Cons, asker(51)));
-        let other = askers.begin(Word::Cons).expect("another word");
+        let other = askers.begin(Word::Cons).expect("a different command can start");
         askers.forget(asker(0));
         askers.forget(asker(7));
-        assert_eq!(askers.word(first), Some(Word::Stat), "it goes on, so that nobody can have more of them begun");
+        assert_eq!(askers.word(first), Some(Word::Stat), "the command keeps running after its client has left");
         assert_eq!(askers.end(first), Some((Word::Stat, Vec::new())));
-        let second = askers.begin(Word::Stat).expect("many wait");
+        let second = askers.begin(Word::Stat).expect("many clients are waiting");
         let shared: Vec<_> = (1..=50).filter(|slot| *slot != 7).map(asker).collect();
         assert_eq!(askers.end(second), Some((Word::Stat, shared)));
         assert_eq!(askers.end(other), Some((Word::Cons, vec![asker(51)])));
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_are_turned_away() {
+    fn clients_beyond_the_waiting_limit_are_rejected() {
         let mut askers = Askers::default();
         assert!((0..ASKERS_MAX as u32).all(|slot| askers.add(Word::Dump, asker(slot))));
         assert!(askers.begin(Word::Dump).is_some());

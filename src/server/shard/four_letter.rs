@@ -97,7 +97,7 @@ impl State {
             self.say(slot, &text);
             return;
         }
-        let connection = self.connections.get_mut(slot).expect("a connection that is read from is there");
+        let connection = self.connections.get_mut(slot).expect("the connection being read exists");
         if !self.askers.add(word, connection.id) {
             self.say(slot, "");
             return;

@@ -17,7 +17,7 @@ impl State {
     /// Handles the connect request.
     pub(super) fn handshake(&mut self, options: &ShardOptions, slot: u32, frame: &[u8], now: Instant) -> Flow {
         let serves = self.serves(options);
-        let connection = self.connections.get_mut(slot).expect("a connection that is read from is there");
+        let connection = self.connections.get_mut(slot).expect("the connection being read exists");
         let Ok(request) = ConnectRequest::decode(&mut Reader::new(frame)) else {
             tracing::debug!(target: "client", peer = %connection.peer, "invalid connect request, closing connection");
             return Flow::Close;

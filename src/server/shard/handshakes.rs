@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_messages_take_no_turns_of_other_handshakes() {
+    fn partial_messages_do_not_use_up_the_turns_of_other_handshakes() {
         let executor = spawn("handshakes", None, executor::Options::default(), || async {
             let computes = || {
                 let begun = clock::now();
@@ -188,6 +188,6 @@ mod tests {
             let pauses_of_parts = pauses(1000, || {}).await;
             assert!(pauses_of_parts < 200, "{pauses_of_parts} pauses");
         });
-        executor.expect("starts").join().expect("ends well");
+        executor.expect("starts").join().expect("no panic");
     }
 }

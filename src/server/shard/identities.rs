@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_and_what_a_leader_accepts_are_the_bounds() {
+    fn identities_are_limited_by_size_and_by_the_count_that_a_leader_accepts() {
         let mut identities = Identities::new(vec![Id::new("ip", "10.0.0.1")]);
         assert_eq!(identities.add(digest(&"u".repeat(600_000))), Err(TooMany { is_first: true }));
         assert_eq!(identities.add(digest(&"u".repeat(100_000))), Ok(()));
@@ -106,6 +106,6 @@ mod tests {
         let as_many_as_may_be = (0..quorum::IDENTITIES_MAX).flat_map(|number| digest(&number.to_string()));
         let mut identities = Identities::new(as_many_as_may_be.collect());
         assert_eq!(identities.add(digest("one more")), Err(TooMany { is_first: true }));
-        assert_eq!(identities.add(digest("7")), Ok(()), "the client has proved it before");
+        assert_eq!(identities.add(digest("7")), Ok(()), "a known identity is accepted again");
     }
 }

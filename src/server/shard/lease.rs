@@ -151,7 +151,7 @@ mod tests {
     use crate::tree::{self, Tree};
 
     #[test]
-    fn answers_that_are_held_back_are_bounded_over_all_connections() {
+    fn withheld_responses_are_bounded_across_connections() {
         const HELD: [usize; 3] = [1000, 3000, 2000];
         let folder = tempfile::tempdir().expect("a folder");
         let options = ShardOptions { held_bytes_max: 4000, ..Options::in_folder(folder.path()).shard };
@@ -173,7 +173,7 @@ mod tests {
             }
             state.book_held_back(&options);
             let held = state.connections.iter_mut().map(|(_, connection)| connection.out.len());
-            assert_eq!(held.collect::<Vec<_>>(), [1000, 0, 2000], "the one that held the most is closed");
+            assert_eq!(held.collect::<Vec<_>>(), [1000, 0, 2000], "the largest backlog is dropped");
             assert_eq!(state.load.held.get(), 3000);
         });
         shard.expect("starts").join().expect("no panic");

@@ -100,13 +100,13 @@ mod tests {
         let mut multis = Multis::default();
         assert!(multis.start_or_join(a, LARGE, false, 0));
         assert!(!multis.start_or_join(b, LARGE, false, LARGE) && !multis.start_or_join(c, LARGE, false, LARGE));
-        assert!(multis.start_or_join(d, 100, true, LARGE), "a small one passes");
+        assert!(multis.start_or_join(d, 100, true, LARGE), "a small multi starts at once");
         assert_eq!(multis.next(LARGE), None);
-        assert!(!multis.start_or_join(a, LARGE, false, 0), "nobody overtakes the line");
+        assert!(!multis.start_or_join(a, LARGE, false, 0), "a large multi cannot skip the queue");
         for id in [b, c, a] {
             assert_eq!(multis.next(0), Some((id, LARGE)));
             multis.admitted.push((id, LARGE));
-            assert_eq!(multis.next(0), None, "the room is reserved");
+            assert_eq!(multis.next(0), None, "the capacity is reserved for the admitted multi");
             assert!(multis.start_or_join(id, LARGE, false, 0));
         }
         assert!(multis.start_or_join(a, 10_000, false, IN_FLIGHT_MAX - 1));

@@ -117,7 +117,7 @@ impl State {
                     return;
                 };
                 let Some(Queued::Write { xid, op, received, .. }) = connection.dequeue() else {
-                    panic!("an answer came to a connection whose first request is not a write");
+                    panic!("a response arrived for a connection whose first request is not a write");
                 };
                 connection.out.extend_from_slice(&frames[frame.clone()]);
                 self.turn.bytes += frame.len();

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_come_out_in_order_whatever_the_portions() {
+    fn bytes_come_out_in_order_for_any_chunk_size() {
         let mut received = Received::default();
         let (mut next_in, mut next_out) = (0_u8, 0_u8);
         for round in 1..2000_usize {

@@ -233,7 +233,7 @@ impl State {
     /// Handles one request of an open session.
     fn request(&mut self, options: &ShardOptions, slot: u32, frame: &[u8], now: Instant) -> Flow {
         let mut reader = Reader::new(frame);
-        let connection = self.connections.get_mut(slot).expect("a connection that is read from is there");
+        let connection = self.connections.get_mut(slot).expect("the connection being read exists");
         let Ok(header) = RequestHeader::decode(&mut reader) else {
             tracing::debug!(target: "client", peer = %connection.peer, "malformed request header, closing connection");
             return Flow::Close;
@@ -277,7 +277,7 @@ impl State {
 
     /// Answers a read, or lets it wait for the writes before it.
     fn read(&mut self, options: &ShardOptions, slot: u32, header: RequestHeader, body: &[u8], now: Instant) {
-        let connection = self.connections.get_mut(slot).expect("a connection that is read from is there");
+        let connection = self.connections.get_mut(slot).expect("the connection being read exists");
         if !connection.queue().is_empty() {
             let body = SmallVec::from_slice(body);
             connection.enqueue(Queued::Read { xid: header.xid, op: header.op, body, received: now });
@@ -296,7 +296,7 @@ impl State {
         received: Instant,
         now: Instant,
     ) {
-        let connection = self.connections.get_mut(slot).expect("a connection that is answered is there");
+        let connection = self.connections.get_mut(slot).expect("the connection being answered exists");
         let asker = read::Asker {
             watcher: Self::watcher(slot),
             session: connection.session,
@@ -319,7 +319,7 @@ impl State {
 
     /// Adds a write, or another request that needs the replica, to the outgoing batch.
     fn write(&mut self, slot: u32, header: RequestHeader, body: &[u8], now: Instant) {
-        let connection = self.connections.get_mut(slot).expect("a connection that is read from is there");
+        let connection = self.connections.get_mut(slot).expect("the connection being read exists");
         if self.standing == Standing::ReadOnly && header.op != OpCode::CLOSE_SESSION {
             // Reject the write like Apache's `ReadOnlyRequestProcessor`. After a `closeSession`, send no response.
             if connection.queue().is_empty() {
@@ -348,7 +348,7 @@ impl State {
 
     /// Handles `auth`: adds the identity, or responds with an error and closes the connection.
     fn authenticate(&mut self, options: &ShardOptions, slot: u32, header: RequestHeader, body: &[u8]) -> Flow {
-        let connection = self.connections.get_mut(slot).expect("a connection that is read from is there");
+        let connection = self.connections.get_mut(slot).expect("the connection being read exists");
         let Ok(request) = AuthRequest::decode(&mut Reader::new(body)) else {
             return Flow::Close;
         };

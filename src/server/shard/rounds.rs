@@ -220,7 +220,7 @@ mod tests {
 
     /// When many clients request a megabyte at once, other tasks run after each response.
     #[test]
-    fn others_have_their_turn_between_large_answers() {
+    fn other_tasks_run_between_large_responses() {
         const CLIENTS: u32 = 20;
         let folder = tempfile::tempdir().expect("a folder");
         let options = Options::in_folder(folder.path()).shard;
@@ -262,25 +262,25 @@ mod tests {
                 yield_now().await;
                 turns += 1;
             }
-            assert!(turns >= CLIENTS / 2, "{turns} turns of others between {CLIENTS} large answers");
-            assert_eq!(order.take(), (0..CLIENTS).collect::<Vec<_>>(), "in the order in which they came");
+            assert!(turns >= CLIENTS / 2, "other tasks ran {turns} times between {CLIENTS} large responses");
+            assert_eq!(order.take(), (0..CLIENTS).collect::<Vec<_>>(), "clients are served in arrival order");
         });
         executor.expect("starts").join().expect("no panic");
     }
 
     #[test]
-    fn the_first_in_line_has_one_answer_in_a_full_round() {
+    fn the_first_queued_connection_gets_one_response_in_a_full_round() {
         let mut rounds = Rounds::default();
         rounds.count(ROUND_BYTES - 1);
         assert!(!rounds.is_full() && !rounds.needs_task());
         rounds.count(1);
         assert!(rounds.is_full() && rounds.needs_task() && !rounds.needs_task());
         rounds.line.push_back((7, LARGE_DATA, Waker::noop().clone()));
-        assert!(!rounds.take_turn(7), "it is in line");
+        assert!(!rounds.take_turn(7), "the connection is still queued");
         assert!(rounds.begin() && !rounds.is_full());
         rounds.count(ROUND_BYTES);
         assert!(!rounds.take_turn(8) && rounds.take_turn(7) && !rounds.take_turn(7));
-        assert!(!rounds.begin(), "nobody waits");
+        assert!(!rounds.begin(), "no connection is waiting");
         rounds.count(ROUND_BYTES);
         assert!(rounds.needs_task());
     }

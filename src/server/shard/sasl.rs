@@ -21,7 +21,7 @@ const SCHEME: &str = "sasl";
 impl State {
     /// Handles a token from the client.
     pub(super) fn sasl(&mut self, options: &ShardOptions, slot: u32, header: RequestHeader, body: &[u8]) -> Flow {
-        let connection = self.connections.get_mut(slot).expect("a connection that is read from is there");
+        let connection = self.connections.get_mut(slot).expect("the connection being read exists");
         let Ok(Some(token)) = Reader::new(body).buffer() else {
             return Flow::Close;
         };
@@ -78,7 +78,7 @@ impl State {
 
     /// Sends a response that waited for earlier requests. Returns false if it is the connection's last.
     pub(super) fn say_queued(&mut self, slot: u32, frame: &[u8], is_last: bool) -> bool {
-        let connection = self.connections.get_mut(slot).expect("a connection that is answered is there");
+        let connection = self.connections.get_mut(slot).expect("the connection being answered exists");
         connection.out.extend_from_slice(frame);
         if is_last {
             connection.stage = Stage::Ending;

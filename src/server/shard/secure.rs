@@ -80,7 +80,7 @@ impl Shard {
     /// followed the handshake goes to `bytes`. If a client on a unified port does not use TLS, its first bytes go to
     /// `bytes` instead.
     pub(super) async fn begin(&self, slot: u32, stream: &Rc<Stream>, door: Door, bytes: &mut Vec<u8>) -> bool {
-        let tls = self.options.tls.as_ref().expect("a door with TLS is opened only where there is TLS");
+        let tls = self.options.tls.as_ref().expect("a TLS port is opened only if TLS is configured");
         let Some(_place) = Permit::take(&self.shared, tls.handshakes_max, || self.handshakes.give_way()) else {
             tracing::warn!(
                 target: "client",
@@ -163,7 +163,7 @@ impl Shard {
                 return Err("the client closed the connection".to_owned());
             }
             if !own.is_handshaking() {
-                return Ok(Beginning::Secured(session.expect("it was put there above")));
+                return Ok(Beginning::Secured(session.expect("the TLS session was set above")));
             }
         }
     }

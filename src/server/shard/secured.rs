@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_and_text() {
+    fn frame_len_handles_frames_and_four_letter_command_output() {
         assert_eq!(frame_len(&[0, 0, 0, 2, 7, 8, 0, 0]), 6);
         assert_eq!(frame_len(&[0, 0, 0, 0, 0, 0, 0, 1, 9]), 4);
         assert_eq!(frame_len(b"imok"), 4);

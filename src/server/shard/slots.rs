@@ -28,7 +28,7 @@ impl<T> Slots<T> {
             u32::try_from(self.slots.len() - 1).expect("far fewer connections than 2^32")
         });
         let entry = &mut self.slots[slot as usize];
-        assert!(entry.thing.is_none(), "slot {slot} is free and taken at once");
+        assert!(entry.thing.is_none(), "slot {slot} is on the free list but in use");
         entry.generation = ConnectionId::next_generation(entry.generation);
         entry.thing = Some(make(slot, entry.generation));
         slot

@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_shares_its_times_is_one_entry() {
+    fn responses_with_the_same_connection_opcode_and_timestamps_share_one_entry() {
         let mut turn = Turn::default();
         let at = Instant;
         for _ in 0..32 {

@@ -73,7 +73,7 @@ fn large_multis_of_many_connections_are_all_answered() {
     for client in clients.iter().chain(&clients) {
         assert_eq!(header(&receive(client)).err, ErrorCode::OK);
     }
-    assert!(monitored(&server, "zk_cnt_fsynctime") - before >= 8, "each has a batch of its own");
+    assert!(monitored(&server, "zk_cnt_fsynctime") - before >= 8, "each multi has its own batch");
     server.stop();
 }
 
@@ -118,7 +118,7 @@ fn shared_events_arrive_before_the_responses_that_show_their_changes() {
     for watcher in &watchers {
         add_watch(watcher, "/").expect("answered");
     }
-    let (writer, others) = watchers.split_first().expect("there are some");
+    let (writer, others) = watchers.split_first().expect("at least one watcher");
     let mut out = Vec::new();
     for xid in 1..=3 {
         put_request(&mut out, xid, OpCode::MULTI, |out| put_sets(out, SETS));

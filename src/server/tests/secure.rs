@@ -64,16 +64,16 @@ fn write_on(stream: &mut (impl Read + Write), groups: i32) -> i32 {
 /// A TLS key may only encrypt a limited amount of data, and TLS 1.2 cannot change its keys. So the server eventually
 /// closes the connection, but only after it has answered every request that it has executed.
 #[test]
-fn a_connection_with_a_worn_key_ends_when_all_is_answered() {
+fn a_connection_at_its_tls_key_limit_is_closed_after_its_pending_responses() {
     let folder = tempfile::tempdir().expect("a folder");
     let server = start(folder.path(), tls::open_acceptor().with_key_blocks_max(1000), 10);
     let mut old = tls::secured(dial(&server), Protocol::Tls12);
     let (session, password) = greet(&mut old, SessionId::NONE, &[0; PASSWORD_LEN]);
     let answered = write_on(&mut old, i32::MAX);
-    assert!(answered > 1000 / 16, "it ended after {answered} answers");
+    assert!(answered > 1000 / 16, "the connection was closed after only {answered} responses");
 
     let mut next_one = tls::secured(dial(&server), Protocol::Tls12);
-    assert_eq!(greet(&mut next_one, session, &password).0, session, "the session goes on");
+    assert_eq!(greet(&mut next_one, session, &password).0, session, "the session is resumed");
     let mut out = Vec::new();
     put_get(&mut out, 1);
     next_one.write_all(&out).expect("sent");
@@ -130,7 +130,7 @@ fn gets_in(server: &Server, mut meanwhile: impl FnMut()) -> bool {
 }
 
 #[test]
-fn a_client_that_is_silent_in_its_handshake_gives_way() {
+fn a_client_that_is_silent_in_its_handshake_is_evicted() {
     let folder = tempfile::tempdir().expect("a folder");
     let server = start(folder.path(), tls::open_acceptor(), 2);
     let silent = [dial(&server), dial(&server)];
@@ -140,7 +140,7 @@ fn a_client_that_is_silent_in_its_handshake_gives_way() {
 }
 
 #[test]
-fn a_client_that_sends_its_handshake_byte_by_byte_gives_way() {
+fn a_client_that_sends_its_handshake_byte_by_byte_is_evicted() {
     let folder = tempfile::tempdir().expect("a folder");
     let server = start(folder.path(), tls::open_acceptor(), 1);
     let (slow, greeting, begun) = (dial(&server), tls::greeting(), clock::now());

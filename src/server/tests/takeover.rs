@@ -36,7 +36,7 @@ fn protected(server: SocketAddr) -> (TcpStream, ConnectResponse) {
         {
             return (stream, response);
         }
-        assert!(clock::now() < deadline, "sessions have Apache's passwords");
+        assert!(clock::now() < deadline, "new sessions still get Apache's predictable passwords");
     }
 }
 
@@ -48,7 +48,7 @@ fn is_served(client: &TcpStream) -> bool {
 }
 
 #[test]
-fn a_standalone_server_gives_no_session_to_a_stranger() {
+fn a_standalone_server_prevents_session_hijacking() {
     let folder = tempfile::tempdir().expect("a folder");
     let server = Server::start(Options::in_folder(folder.path())).expect("starts");
     let (owner, ConnectResponse { session, password, .. }) =
@@ -78,7 +78,7 @@ fn a_standalone_server_gives_no_session_to_a_stranger() {
 }
 
 #[test]
-fn no_member_of_an_ensemble_gives_a_session_to_a_stranger() {
+fn every_ensemble_member_prevents_session_hijacking() {
     let ensemble = Ensemble::builder(3).temporary().start().expect("starts");
     let members = [0, 1, 2].map(|index| ensemble.member(index).address());
     // Wait for all members first: one that is still synchronizing refuses even the owner of a session.

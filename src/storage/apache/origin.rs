@@ -265,7 +265,7 @@ mod tests {
         assert_eq!(read(&mut disk), Ok(None));
         for apache in [standing(3, 7, 5), Standing { log_end: None, current: Some(Epoch(0)), ..standing(3, 7, 5) }] {
             let origin = Origin { apache, own: Zxid(99) };
-            save(&mut disk, &origin).expect("room");
+            save(&mut disk, &origin).expect("disk space");
             assert_eq!(read(&mut disk.crash_image(3)), Ok(Some(origin)));
         }
         disk.damage(NAME, |bytes| bytes[17] ^= 1);
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_folder_never_wins_silently() {
+    fn a_stale_data_directory_is_never_chosen_silently() {
         let then = standing(2, 10, 1000);
         let origin = Origin { apache: then, own: Zxid::new(Epoch(2), 10) };
         let own = |epoch, counter, time_ms| {
@@ -295,7 +295,7 @@ mod tests {
             assert_eq!(
                 decide(&later, Some(&origin), Some(&own(2, 10, 1000))),
                 Decision::Apache,
-                "only Apache's went on"
+                "only Apache's directory has advanced"
             );
             // Both folders have advanced.
             let expected = if is_member { Decision::Apache } else { Decision::Unknown };

@@ -207,7 +207,7 @@ impl SnapReader {
                     self.wanted = 4;
                 }
                 Step::Wants(len) => {
-                    assert!(len > rest.len(), "a record of {len} bytes was not taken from {}", rest.len());
+                    assert!(len > rest.len(), "a record of {len} bytes was not parsed from {}", rest.len());
                     self.wanted = len;
                 }
             }

@@ -91,10 +91,10 @@ fn write_all(version: Version, sessions: &BTreeMap<SessionId, i32>, budget: usiz
 }
 
 #[test]
-fn a_znode_may_have_other_data_in_the_stream() {
+fn the_writer_can_replace_the_data_of_a_znode_in_the_stream() {
     let (mut tree, _) = read(BODY, ZXID).expect("Apache wrote it");
     let path = "/zookeeper/config";
-    let own = tree.view().znode(path).expect("each server has it").data().map(<[u8]>::to_vec);
+    let own = tree.view().znode(path).expect("the config znode exists").data().map(<[u8]>::to_vec);
     let mut writer = SnapWriter::new(tree.create_version(), Vec::new()).replacing(path, b"newer".to_vec());
     let mut stream = Vec::new();
     while writer.fill(&mut stream, usize::MAX) {}
@@ -105,7 +105,7 @@ fn a_znode_may_have_other_data_in_the_stream() {
 }
 
 #[test]
-fn what_apache_wrote_is_read_with_its_digest() {
+fn a_snapshot_written_by_apache_is_read_with_a_matching_digest() {
     let (mut tree, sessions) = read(BODY, ZXID).expect("Apache wrote it");
     let version = tree.create_version();
     assert_eq!(version.zxid(), ZXID);
@@ -113,14 +113,14 @@ fn what_apache_wrote_is_read_with_its_digest() {
 }
 
 #[test]
-fn bytes_come_in_pieces_of_any_length_and_what_follows_is_left() {
+fn the_reader_accepts_chunks_of_any_length_and_leaves_trailing_bytes() {
     let mut stream = BODY.to_vec();
     stream.extend_from_slice(b"packets");
     for piece in [1, 2, 3, 7, 64, 1000, 5000, BODY.len() - 1, BODY.len(), BODY.len() + 3, stream.len()] {
         let mut reader = reader(ZXID);
         let mut used = 0;
         for bytes in stream.chunks(piece) {
-            match reader.push(bytes).expect("it is sound") {
+            match reader.push(bytes).expect("a valid snapshot") {
                 Pushed::More => used += bytes.len(),
                 Pushed::Complete { used: of_these } => {
                     used += of_these;
@@ -136,11 +136,11 @@ fn bytes_come_in_pieces_of_any_length_and_what_follows_is_left() {
 }
 
 #[test]
-fn what_is_written_in_slices_of_any_length_is_the_same_and_is_read_back() {
+fn a_snapshot_is_identical_for_any_slice_length_and_round_trips() {
     let (mut tree, sessions) = read(BODY, ZXID).expect("Apache wrote it");
     let version = tree.create_version();
     let whole = write_all(version.clone(), &sessions, usize::MAX);
-    assert_eq!(whole.len(), BODY.len(), "the same in another order");
+    assert_eq!(whole.len(), BODY.len(), "same content in a different order");
     for budget in [1, 100, 4096] {
         assert!(write_all(version.clone(), &sessions, budget) == whole, "in slices of {budget}");
     }
@@ -149,7 +149,7 @@ fn what_is_written_in_slices_of_any_length_is_the_same_and_is_read_back() {
 }
 
 #[test]
-fn a_snapshot_that_is_cut_short_is_not_taken() {
+fn a_truncated_snapshot_is_rejected() {
     for len in 0..BODY.len() {
         let mut reader = reader(ZXID);
         assert_eq!(reader.push(&BODY[..len]), Ok(Pushed::More));
@@ -169,7 +169,7 @@ fn hostile_bytes_are_errors() {
     let edit = |at: usize, bytes: &[u8]| {
         let mut body = BODY.to_vec();
         body[at..at + bytes.len()].copy_from_slice(bytes);
-        read(&body, ZXID).err().unwrap_or_else(|| panic!("{bytes:?} at {at} was taken"))
+        read(&body, ZXID).err().unwrap_or_else(|| panic!("{bytes:?} at {at} was accepted"))
     };
     let minus = (-2_i32).to_be_bytes();
     assert!(matches!(edit(0, &minus), SnapError::BadLength { offset: 0, len: -2, .. }));
@@ -232,11 +232,11 @@ fn at_leisure() -> bool {
 /// Apache's leader keeps applying transactions while it writes a snapshot. It sends the changes after the packet's zxid
 /// again as transactions.
 #[test]
-fn what_is_newer_than_its_zxid_is_left_to_its_transaction() {
+fn changes_newer_than_the_snapshot_zxid_are_left_to_transaction_replay() {
     // Read the body with an older zxid. Znodes created after that zxid are left out, with their subtrees.
     let (mut exact, _) = read(BODY, ZXID).expect("Apache wrote it");
     let before = Zxid(0x1_0000_0020);
-    let (mut tree, _) = read(BODY, before).expect("a tree all the same");
+    let (mut tree, _) = read(BODY, before).expect("still a valid tree");
     let later = exact.view().iter().filter(|znode| znode.persisted().czxid > before).count();
     assert!(later > 20);
     assert_eq!(tree.view().node_count(), exact.view().node_count() - later);
@@ -247,7 +247,7 @@ fn what_is_newer_than_its_zxid_is_left_to_its_transaction() {
     let mut body = BODY.to_vec();
     let znode = body.windows(6).position(|window| window == b"/empty").expect("it is there");
     body[znode + 6 + 4..znode + 6 + 12].copy_from_slice(&77_i64.to_be_bytes());
-    let (mut closed, _) = read(&body, ZXID).expect("a tree all the same");
+    let (mut closed, _) = read(&body, ZXID).expect("still a valid tree");
     let version = closed.create_version();
     let list = &version.acl(version.znode("/empty").expect("it is there").acl_id()).list;
     assert_eq!(list.iter().map(|acl| acl.perms).collect::<Vec<_>>(), [Perms(0)]);
@@ -265,7 +265,7 @@ fn what_is_newer_than_its_zxid_is_left_to_its_transaction() {
 
 /// The writer puts parents before their children in a tree of any width and depth, even if it pauses after any znode.
 #[test]
-fn a_wide_and_deep_tree_goes_through() {
+fn a_wide_and_deep_tree_round_trips() {
     let mut tree = Tree::new(options());
     let mut zxid = Zxid::new(Epoch(1), 0);
     let mut create = |tree: &mut Tree, path: &str, parent_cversion| {

@@ -128,7 +128,7 @@ impl TxnLog {
             Found::Record(len) => {
                 let start = self.at;
                 self.at += HEAD_LEN + len + 1;
-                let sum = u32::from_be_bytes(*self.buffer[start + 4..].first_chunk().expect("it was looked at"));
+                let sum = u32::from_be_bytes(*self.buffer[start + 4..].first_chunk().expect("the bytes are buffered"));
                 let payload = &self.buffer[start + HEAD_LEN..start + HEAD_LEN + len];
                 Ok(Next::Record(LogRecord { offset, payload, sum }))
             }
@@ -210,7 +210,7 @@ impl TxnLog {
             let is_blank = self.buffer[place..].iter().all(|&byte| byte == 0);
             return Ok(if is_blank { Found::Zeros } else { Found::Bad("the file ends within a record") });
         }
-        let head = self.buffer[place..].first_chunk().expect("it was filled");
+        let head = self.buffer[place..].first_chunk().expect("the buffer was filled");
         if *head == [0; HEAD_LEN] {
             return Ok(Found::Zeros);
         }

@@ -168,7 +168,7 @@ impl LogCore {
 
     pub(super) fn complete_background(&mut self, block: Option<BlockBuf>, result: Result<(), DiskError>) {
         let background =
-            self.background.in_flight.take().expect("a background operation completed that was not under way");
+            self.background.in_flight.take().expect("a background operation completed that was not in flight");
         let is_full = matches!(result, Err(DiskError::Full { .. }));
         match background {
             Background::Zero { sequence, end, .. } => self.complete_zero(sequence, end, block, result),

@@ -181,7 +181,7 @@ impl LogCore {
 
     pub(super) fn complete_append(&mut self, block: Option<BlockBuf>, result: Result<(), DiskError>, took: Took) {
         let FrameWrite::InFlight(append) = mem::take(&mut self.frames.write) else {
-            panic!("a frame completed that was not under way")
+            panic!("a frame completed that was not in flight")
         };
         match (result, block) {
             (Ok(()), block) => self.buffers.keep(block),

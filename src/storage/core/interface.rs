@@ -255,7 +255,7 @@ mod tests {
 
     /// A record of the maximum length must be admitted eventually. Otherwise it would block all later writes forever.
     #[test]
-    fn the_longest_record_is_admitted_at_some_time_whatever_the_operator_asks_for() {
+    fn a_record_of_maximum_length_is_eventually_admitted_with_any_configuration() {
         for record_len_max in [1 << 10, 8 << 20, (8 << 20) + 1, 40_000_000, RECORD_LEN_MAX, usize::MAX] {
             for segment_len in [0, 4 << 20, 16 << 20, 64 << 20, 1 << 30, u64::MAX] {
                 let options = Options { segment_len, record_len_max, ..Options::default() }.with_room_besides(4 << 20);

@@ -344,7 +344,7 @@ impl LogCore {
         let (Some(job), Some(block)) = (&mut self.snapshots.job, block) else { return };
         match (result, &mut job.step) {
             (Ok(()), SnapshotStep::Check(reader)) => reader.feed(block.bytes()),
-            (Ok(()), _) => panic!("a snapshot was read before its check"),
+            (Ok(()), _) => panic!("a snapshot was read before its verification started"),
             (Err(error), _) => return self.fail(error),
         }
         job.block = Some(block);

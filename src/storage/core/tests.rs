@@ -60,7 +60,7 @@ struct Rig {
 type Records = Vec<(Zxid, Vec<u8>)>;
 
 fn unrepaired(disk: &SimDisk, from: Zxid) -> UnrepairedLog {
-    UnrepairedLog::reread(&mut disk.clone(), from).expect("a sound log")
+    UnrepairedLog::reread(&mut disk.clone(), from).expect("a valid log")
 }
 
 fn tail_of(disk: &SimDisk, from: Zxid) -> Result<(LogTail, Records), StorageError> {
@@ -130,7 +130,7 @@ impl Rig {
     /// Resets the space accounting, as a replica does after a truncation. Only later reports grant space.
     fn count_anew(&mut self) {
         let is_change = |report: &Report| matches!(report, Report::Truncated { .. } | Report::Installed { .. });
-        let at = self.reports.iter().rposition(is_change).expect("something was changed");
+        let at = self.reports.iter().rposition(is_change).expect("a truncation or installation was reported");
         self.reports.drain(..=at);
         self.cost = 0;
     }
@@ -140,12 +140,12 @@ impl Rig {
             Report::Room { admit_through, full } => Some((*admit_through, *full)),
             _ => None,
         });
-        room.expect("room is told at the start")
+        room.expect("available space is reported at startup")
     }
 
     fn last_report(&self) -> &Report {
         let told = |report: &&Report| !matches!(report, Report::Room { .. } | Report::Durable { .. });
-        self.reports.iter().rev().find(told).expect("something was told")
+        self.reports.iter().rev().find(told).expect("the core sent a report")
     }
 
     /// Truncates, and continues with zxids of the next epoch, as a new leader would.
@@ -156,11 +156,11 @@ impl Rig {
     }
 
     fn records(&self, from: Zxid) -> Vec<i64> {
-        tail_of(&self.disk, from).expect("a sound log").1.iter().map(|(zxid, _)| zxid.0).collect()
+        tail_of(&self.disk, from).expect("a valid log").1.iter().map(|(zxid, _)| zxid.0).collect()
     }
 
     fn check(&self, through: i64) {
-        let (tail, records) = tail_of(&self.disk, Zxid::ZERO).expect("a sound log");
+        let (tail, records) = tail_of(&self.disk, Zxid::ZERO).expect("a valid log");
         assert_eq!(tail.end.zxid, Zxid(through));
         let zxids: Vec<i64> = records.iter().map(|(zxid, _)| zxid.0).collect();
         assert_eq!(zxids, (1..=through).collect::<Vec<_>>());
@@ -171,7 +171,7 @@ impl Rig {
 }
 
 #[test]
-fn what_is_appended_is_read_back_across_segments_and_restarts() {
+fn appended_records_are_read_back_across_segments_and_restarts() {
     let mut rig = Rig::new(options());
     for round in 0..40 {
         rig.append(1 + round % 7);
@@ -195,7 +195,7 @@ fn what_is_appended_is_read_back_across_segments_and_restarts() {
 }
 
 #[test]
-fn batches_that_collect_behind_a_busy_disk_share_one_write() {
+fn batches_queued_while_the_disk_is_busy_share_one_write() {
     let mut rig = Rig::new(options());
     rig.append(1);
     rig.settle();
@@ -211,7 +211,7 @@ fn batches_that_collect_behind_a_busy_disk_share_one_write() {
 }
 
 #[test]
-fn an_idle_log_is_marked_and_a_lost_last_frame_is_then_rot() {
+fn an_idle_log_writes_a_marker_so_a_lost_last_frame_is_detected_as_corruption() {
     let mut rig = Rig::new(options());
     rig.append(2);
     rig.settle();
@@ -222,7 +222,7 @@ fn an_idle_log_is_marked_and_a_lost_last_frame_is_then_rot() {
         rig.core.handle(Command::Tick);
         rig.settle();
     }
-    let end = tail_of(&rig.disk, Zxid::ZERO).expect("sound").0.end;
+    let end = tail_of(&rig.disk, Zxid::ZERO).expect("valid").0.end;
     let wipe = |disk: &SimDisk| {
         disk.damage(&segment_name(1), |bytes| {
             let end = end.offset as usize;
@@ -230,7 +230,7 @@ fn an_idle_log_is_marked_and_a_lost_last_frame_is_then_rot() {
         });
     };
     wipe(&unmarked);
-    assert_eq!(tail_of(&unmarked, Zxid::ZERO).expect("a torn tail, as far as anyone can know").0.end.zxid, Zxid(2));
+    assert_eq!(tail_of(&unmarked, Zxid::ZERO).expect("treated as a torn tail").0.end.zxid, Zxid(2));
     wipe(&rig.disk);
     let error = tail_of(&rig.disk, Zxid::ZERO).expect_err("known to be durable");
     assert!(matches!(&error, StorageError::Damaged { file, .. } if file == &segment_name(1)), "{error}");
@@ -240,7 +240,7 @@ fn an_idle_log_is_marked_and_a_lost_last_frame_is_then_rot() {
 }
 
 #[test]
-fn room_is_granted_before_it_is_used_and_comes_back() {
+fn space_is_granted_before_use_and_again_when_the_disk_is_no_longer_full() {
     let mut rig = Rig::new(options());
     rig.disk.set_capacity(Some(200 << 10));
     rig.settle();
@@ -249,7 +249,7 @@ fn room_is_granted_before_it_is_used_and_comes_back() {
         // Stop unless the granted space fits another batch of 20 records, which costs less than 32 KiB.
         let (admit_through, full) = rig.room();
         if rig.cost + (32 << 10) > admit_through {
-            assert!(full, "there is room for three segments");
+            assert!(full, "the disk only has space for three segments");
             refused += 1;
             rig.core.handle(Command::Tick);
             rig.settle();
@@ -257,7 +257,7 @@ fn room_is_granted_before_it_is_used_and_comes_back() {
         }
         rig.append(20);
         rig.settle();
-        assert_eq!(rig.durable(), rig.next - 1, "what was admitted was written");
+        assert_eq!(rig.durable(), rig.next - 1, "all admitted records were written");
     }
     rig.check(rig.next - 1);
     rig.disk.set_capacity(None);
@@ -271,7 +271,7 @@ fn room_is_granted_before_it_is_used_and_comes_back() {
 }
 
 #[test]
-fn room_that_was_granted_holds_for_batches_of_any_size() {
+fn granted_space_suffices_for_batches_of_any_size() {
     for seed in 1..40u64 {
         let mut rig = Rig::new(options());
         let mut state = seed;
@@ -309,7 +309,7 @@ fn room_that_was_granted_holds_for_batches_of_any_size() {
 }
 
 #[test]
-fn a_failed_write_or_sync_is_the_last_word() {
+fn a_failed_write_or_sync_stops_the_log_core() {
     for fail_sync in [false, true] {
         let mut rig = Rig::new(options());
         rig.append(3);
@@ -330,7 +330,7 @@ fn a_failed_write_or_sync_is_the_last_word() {
 }
 
 #[test]
-fn a_batch_longer_than_what_is_left_is_split_and_one_longer_than_a_segment_too() {
+fn a_batch_that_does_not_fit_is_split_across_segments() {
     let mut rig = Rig::new(options());
     rig.append(500);
     assert!(rig.cost > 2 * rig.core.options().segment_len);
@@ -355,15 +355,15 @@ fn without_force_sync_nothing_waits_for_a_sync_and_an_idle_log_is_synced() {
         rig.settle();
     }
     for seed in 0..20 {
-        assert_eq!(tail_of(&rig.disk.crash_image(seed), Zxid::ZERO).expect("sound").0.end.zxid, Zxid(6));
+        assert_eq!(tail_of(&rig.disk.crash_image(seed), Zxid::ZERO).expect("valid").0.end.zxid, Zxid(6));
     }
 }
 
 fn read_numbers(disk: &SimDisk, zxid: Zxid) -> Vec<i64> {
     let mut disk = disk.clone();
-    let mut reader = SnapshotReader::open(&mut disk, zxid).expect("a sound snapshot");
+    let mut reader = SnapshotReader::open(&mut disk, zxid).expect("a valid snapshot");
     let mut numbers = Vec::new();
-    while let Some(frame) = reader.next_frame(&mut disk).expect("a sound snapshot") {
+    while let Some(frame) = reader.next_frame(&mut disk).expect("a valid snapshot") {
         numbers.extend(frame.payload().chunks_exact(8).map(|bytes| i64::from_be_bytes(bytes.try_into().expect("8"))));
     }
     reader.close(&mut disk);
@@ -371,7 +371,7 @@ fn read_numbers(disk: &SimDisk, zxid: Zxid) -> Vec<i64> {
 }
 
 #[test]
-fn snapshots_are_whole_and_old_files_go_behind_them() {
+fn snapshots_are_complete_and_old_files_are_purged_after_them() {
     let mut rig = Rig::new(options());
     let mut last = Zxid::ZERO;
     for _ in 0..4 {
@@ -406,21 +406,21 @@ fn the_log_reaches_back_to_the_oldest_snapshot_and_no_segment_further() {
         whole.settle();
     }
     let bases: Vec<i64> =
-        tail_of(&whole.disk, Zxid::ZERO).expect("sound").0.segments.iter().map(|(_, base)| base.0).collect();
+        tail_of(&whole.disk, Zxid::ZERO).expect("valid").0.segments.iter().map(|(_, base)| base.0).collect();
     let base = bases[2];
     for zxid in base - 1..=base + 1 {
         let mut rig = Rig::over(whole.disk.restart(), Options { snapshots_retained: 1, ..options() });
         rig.core.handle(Command::Snapshot(Box::new(Numbers { zxid: Zxid(zxid), given: 0 })));
         rig.settle();
         assert_eq!(rig.records(Zxid(zxid)), (zxid + 1..=300).collect::<Vec<_>>());
-        let (tail, _) = tail_of(&rig.disk, Zxid(zxid)).expect("sound");
+        let (tail, _) = tail_of(&rig.disk, Zxid(zxid)).expect("valid");
         let first = if zxid < base { bases[1] } else { base };
         assert_eq!(tail.segments.first().map(|(_, base)| base.0), Some(first), "a snapshot at {zxid}");
     }
 }
 
 #[test]
-fn a_snapshot_without_room_is_given_up_and_the_log_goes_on() {
+fn a_snapshot_is_aborted_on_a_full_disk_and_the_log_continues() {
     let mut rig = Rig::new(options());
     rig.append(5);
     rig.settle();
@@ -436,7 +436,7 @@ fn a_snapshot_without_room_is_given_up_and_the_log_goes_on() {
 
 /// A power failure can undo a rename that was not synced. So obsolete files must stay until the rename is durable.
 #[test]
-fn what_an_installation_has_renamed_is_durable_before_anything_goes() {
+fn renames_of_a_snapshot_installation_are_durable_before_any_file_is_removed() {
     let (mut failed, mut replaced) = (0, 0);
     for sync in 1..20 {
         for operations in 0..20 {
@@ -484,14 +484,14 @@ fn what_an_installation_has_renamed_is_durable_before_anything_goes() {
 /// ZOOKEEPER-1154, ZOOKEEPER-1156, ZOOKEEPER-1489: a truncation removes exactly the records after its zxid, at any
 /// position in a frame or segment.
 #[test]
-fn a_log_is_cut_at_every_record_and_goes_on() {
+fn the_log_can_be_truncated_at_any_record_and_appended_to_afterward() {
     let mut whole = Rig::new(options());
     for round in 0..60 {
         whole.append(1 + round % 7);
         whole.settle();
     }
     let last = whole.next - 1;
-    assert!(tail_of(&whole.disk, Zxid::ZERO).expect("sound").0.segments.len() >= 3);
+    assert!(tail_of(&whole.disk, Zxid::ZERO).expect("valid").0.segments.len() >= 3);
     for to in 0..=last {
         let mut rig = Rig::over(whole.disk.restart(), options());
         assert_eq!(rig.truncate(to), Report::Truncated { through: Zxid(to) });
@@ -512,12 +512,12 @@ fn a_log_is_cut_at_every_record_and_goes_on() {
         let before = to / 2;
         assert_eq!(again.truncate(before), Report::Truncated { through: Zxid(before) });
         again.check(before);
-        assert_eq!(tail_of(&again.disk.crash_image(9), Zxid::ZERO).expect("sound").0.end.zxid, Zxid(before));
+        assert_eq!(tail_of(&again.disk.crash_image(9), Zxid::ZERO).expect("valid").0.end.zxid, Zxid(before));
     }
 }
 
 #[test]
-fn a_cut_between_two_epochs_keeps_what_is_not_above_it() {
+fn a_truncation_between_two_epochs_keeps_the_records_up_to_its_zxid() {
     let mut rig = Rig::new(options());
     rig.append(4);
     rig.settle();
@@ -526,14 +526,14 @@ fn a_cut_between_two_epochs_keeps_what_is_not_above_it() {
     rig.settle();
     assert_eq!(rig.truncate((1 << 32) + 7), Report::Truncated { through: Zxid(4) });
     rig.check(4);
-    assert_eq!(rig.truncate(9), Report::Truncated { through: Zxid(4) }, "nothing lies behind it");
+    assert_eq!(rig.truncate(9), Report::Truncated { through: Zxid(4) }, "no records follow the truncation point");
     rig.append(1);
     rig.settle();
     assert_eq!(rig.records(Zxid::ZERO), [1, 2, 3, 4, (2 << 32) + 5]);
 }
 
 #[test]
-fn a_cut_takes_newer_snapshots_and_is_refused_where_none_is_left() {
+fn a_truncation_removes_newer_snapshots_and_is_refused_if_the_state_cannot_be_rebuilt() {
     let mut rig = Rig::new(Options { snapshots_retained: 1, ..options() });
     for round in 0..3 {
         for _ in 0..20 {
@@ -554,7 +554,7 @@ fn a_cut_takes_newer_snapshots_and_is_refused_where_none_is_left() {
     assert_eq!(rig.disk.files(), before, "nothing was changed");
     assert_eq!(rig.truncate(320), Report::Truncated { through: Zxid(320) });
     assert_eq!(rig.core.snapshots(), [Zxid(320)]);
-    assert_eq!(tail_of(&rig.disk, Zxid(320)).expect("sound").0.end.zxid, Zxid(320));
+    assert_eq!(tail_of(&rig.disk, Zxid(320)).expect("valid").0.end.zxid, Zxid(320));
 
     // If no segment was purged, the truncation succeeds and removes the snapshots after the truncation point.
     let mut rig = Rig::new(Options { snapshots_retained: 0, ..options() });
@@ -573,7 +573,7 @@ fn a_cut_takes_newer_snapshots_and_is_refused_where_none_is_left() {
 /// Directory changes become durable in any order. After a power failure during a truncation, the log is either whole or
 /// truncated.
 #[test]
-fn a_power_cut_within_a_cut_leaves_the_log_whole_or_cut() {
+fn a_power_failure_during_a_truncation_leaves_the_log_intact_or_truncated() {
     let (to, last) = (40, 300);
     let mut whole = Rig::new(options());
     for _ in 0..last / 5 {
@@ -589,9 +589,9 @@ fn a_power_cut_within_a_cut_leaves_the_log_whole_or_cut() {
         rig.settle();
         for seed in 0..40 {
             let (tail, records) = tail_of(&rig.disk.crash_image(seed), Zxid::ZERO)
-                .unwrap_or_else(|error| panic!("power off behind {operations} operations, image {seed}: {error}"));
+                .unwrap_or_else(|error| panic!("power off after {operations} operations, image {seed}: {error}"));
             let end = tail.end.zxid.0;
-            assert!(end == to || end == last, "power off behind {operations} operations, image {seed}: ends at {end}");
+            assert!(end == to || end == last, "power off after {operations} operations, image {seed}: ends at {end}");
             assert!(records.iter().map(|(zxid, _)| zxid.0).eq(1..=end));
             outcomes[usize::from(end == to)] += 1;
         }
@@ -623,7 +623,7 @@ fn a_truncation_on_a_full_disk_is_refused_and_leaves_the_log_whole() {
     let mut rig = Rig::over(rig.disk.restart(), options());
     rig.settle();
     rig.disk.set_capacity(Some(rig.disk.used()));
-    assert_eq!(rig.truncate(20), Report::Truncated { through: Zxid(20) }, "the prepared segment's room is enough");
+    assert_eq!(rig.truncate(20), Report::Truncated { through: Zxid(20) }, "the spare segment frees enough space");
     rig.check(20);
     // A truncation needs only two free blocks. The log continues when there is space again.
     let mut rig = Rig::over(rig.disk.restart(), options());
@@ -641,7 +641,7 @@ fn a_truncation_on_a_full_disk_is_refused_and_leaves_the_log_whole() {
 /// A truncation leaves the discarded records in the old segment and starts a new one. If the new segment is lost,
 /// recovery must detect that, or the discarded records would return.
 #[test]
-fn a_lost_segment_behind_a_cut_is_noticed() {
+fn a_segment_lost_after_a_truncation_is_detected() {
     let mut rig = Rig::new(options());
     rig.append(30);
     rig.settle();
@@ -649,12 +649,12 @@ fn a_lost_segment_behind_a_cut_is_noticed() {
     assert!(rig.disk.files().contains_key(&segment_name(2)));
     rig.disk.lose(&segment_name(2));
     rig.disk.lose(&segment_name(3));
-    let error = tail_of(&rig.disk, Zxid::ZERO).expect_err("the log went on there");
+    let error = tail_of(&rig.disk, Zxid::ZERO).expect_err("the log continued in the lost segment");
     assert_eq!(error.file(), segment_name(2), "{error}");
 }
 
 #[test]
-fn a_snapshot_takes_the_place_of_everything_whether_newer_or_older() {
+fn an_installed_snapshot_replaces_the_state_whether_newer_or_older() {
     for installed in [0_i64, 5, 50, 51, 5000] {
         let mut rig = Rig::new(Options { snapshots_retained: 3, ..options() });
         for _ in 0..5 {
@@ -673,7 +673,7 @@ fn a_snapshot_takes_the_place_of_everything_whether_newer_or_older() {
         assert_eq!(rig.core.snapshots(), [Zxid(installed)]);
         assert_eq!(read_numbers(&rig.disk, Zxid(installed)), (1..=installed).collect::<Vec<_>>());
         let image = rig.disk.crash_image(3);
-        let (tail, records) = tail_of(&image, Zxid(installed)).expect("sound");
+        let (tail, records) = tail_of(&image, Zxid(installed)).expect("valid");
         assert_eq!((tail.log_id, tail.end.zxid, records.len()), (Some(0xbeef), Zxid(installed), 0));
         rig.next = installed + 1;
         for _ in 0..30 {
@@ -682,7 +682,7 @@ fn a_snapshot_takes_the_place_of_everything_whether_newer_or_older() {
         }
         let expected: Vec<i64> = (installed + 1..=installed + 300).collect();
         assert_eq!(rig.records(Zxid(installed)), expected);
-        assert!(tail_of(&rig.disk, Zxid(installed - 1)).is_err(), "the old log is void");
+        assert!(tail_of(&rig.disk, Zxid(installed - 1)).is_err(), "the old log was discarded");
         let kinds = rig.disk.files().into_keys().filter(|name| name.contains("install") || name == NEW_NAME);
         assert_eq!(kinds.count(), 0);
         // Truncate back to the snapshot, and install again.
@@ -696,7 +696,7 @@ fn a_snapshot_takes_the_place_of_everything_whether_newer_or_older() {
 }
 
 #[test]
-fn a_snapshot_into_an_empty_folder() {
+fn a_snapshot_can_be_installed_into_an_empty_directory() {
     let mut rig = Rig::new(options());
     rig.core.handle(Command::Install { source: Box::new(Numbers { zxid: Zxid(7), given: 0 }), log_id: 3 });
     rig.settle();
@@ -708,7 +708,7 @@ fn a_snapshot_into_an_empty_folder() {
 }
 
 #[test]
-fn a_snapshot_without_room_changes_nothing() {
+fn a_snapshot_installation_on_a_full_disk_changes_nothing() {
     for spare in [0, 20_000, 70_000] {
         let mut rig = Rig::new(options());
         rig.append(30);
@@ -726,7 +726,7 @@ fn a_snapshot_without_room_changes_nothing() {
 }
 
 #[test]
-fn epochs_are_saved_behind_what_was_appended_before() {
+fn epochs_are_saved_only_after_earlier_appends_are_durable() {
     let mut rig = Rig::new(options());
     for force_sync in [true, false] {
         rig = Rig::over(rig.disk.restart(), Options { force_sync, ..options() });
@@ -749,19 +749,19 @@ fn epochs_are_saved_behind_what_was_appended_before() {
                 done.drain(..).for_each(|completion| rig.core.complete(completion));
             }
         }
-        assert!(rig.durable() >= durable, "not before the history");
+        assert!(rig.durable() >= durable, "epochs were saved before the log was durable");
         let mut image = rig.disk.crash_image(1);
-        assert!(tail_of(&image, Zxid::ZERO).expect("sound").0.end.zxid >= Zxid(durable));
-        assert_eq!(epochs::read(&mut image, Zxid(1)).expect("sound").epochs.accepted, Epoch(epoch));
+        assert!(tail_of(&image, Zxid::ZERO).expect("valid").0.end.zxid >= Zxid(durable));
+        assert_eq!(epochs::read(&mut image, Zxid(1)).expect("valid").epochs.accepted, Epoch(epoch));
         rig.settle();
         assert_eq!(rig.durable(), durable + 3);
-        let saved = epochs::read(&mut rig.disk.crash_image(2), Zxid(1)).expect("sound").epochs;
+        let saved = epochs::read(&mut rig.disk.crash_image(2), Zxid(1)).expect("valid").epochs;
         assert_eq!(saved, Epochs { accepted: Epoch(epoch), current: Epoch(epoch - 1), ..Epochs::default() });
     }
 }
 
 #[test]
-fn options_of_any_size_fit_together() {
+fn checked_options_are_consistent_for_any_sizes() {
     for record_len_max in [0, 1, 4096, 1 << 20, 255 << 20, 256 << 20, 512 << 20, RECORD_LEN_MAX, 2 << 30, usize::MAX] {
         for segment_len in [0, 1, 64 << 20, 1 << 30, (1 << 30) + 1, 1 << 40, u64::MAX] {
             let options = Options { segment_len, record_len_max, ..options() }.checked();
@@ -776,7 +776,7 @@ fn options_of_any_size_fit_together() {
 /// After a truncation or a snapshot installation, the replica counts its used log space from zero again. All space that
 /// the core grants after that must really be available, even on a full disk.
 #[test]
-fn room_is_counted_from_the_start_behind_a_cut_and_an_installation() {
+fn space_accounting_restarts_after_a_truncation_or_a_snapshot_installation() {
     for change in 0..3 {
         let mut rig = Rig::new(options());
         for _ in 0..30 {

@@ -364,7 +364,7 @@ mod tests {
         let (block, after) = batch.seal(7, before, false);
         let mut segment = vec![0; 4096];
         segment.extend_from_slice(block.bytes());
-        let FrameCheck::Good(frame) = check_frame(&segment, 4096, 7, before) else { panic!("a sealed frame is sound") };
+        let FrameCheck::Good(frame) = check_frame(&segment, 4096, 7, before) else { panic!("a sealed frame is valid") };
         assert_eq!(frame.after, after);
         frame.records().map(|record| (record.zxid, record.payload.to_vec())).collect()
     }
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn prepared_ahead_or_not_a_frame_is_the_same() {
+    fn a_frame_is_identical_whether_or_not_it_was_prepared_in_advance() {
         let parts: [&[(i64, usize)]; 5] =
             [&[(1, 10), (2, 0)], &[(3, 470)], &[(4, 70_000)], &[(5, 512 - 16)], &[(6, 1)]];
         let before = Position { sequence: 1, offset: 4096, chain: 5, zxid: Zxid::ZERO };
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn a_used_buffer_leaves_no_trace() {
+    fn a_reused_buffer_does_not_leak_old_bytes() {
         let mut dirty = BlockBuf::zeroed(2 * BLOCK_LEN);
         dirty.bytes_mut().fill(0xee);
         let mut builder = BatchBuilder::reuse(dirty);
@@ -441,7 +441,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "pushed after")]
-    fn zxids_rise() {
+    fn pushing_a_non_increasing_zxid_panics() {
         batch(&[(2, 1), (2, 1)]);
     }
 }

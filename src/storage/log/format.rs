@@ -540,7 +540,7 @@ mod tests {
     }
 
     #[test]
-    fn costs_cover_any_merging() {
+    fn a_merged_frame_never_exceeds_the_summed_cost_of_its_batches() {
         for parts in [&[1usize, 1, 1][..], &[50_000, 50_000], &[3_000; 200], &[100, 900_000, 4], &[54_000, 30], &[0]] {
             let merged = FrameLayout::of(parts.iter().sum()).len as u64;
             let costs: u64 = parts.iter().map(|&part| batch_cost(part)).sum();
@@ -568,7 +568,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_header_comes_back() {
+    fn a_segment_header_round_trips_and_detects_flipped_bits() {
         let header = SegmentHeader {
             log_id: 0xfeed,
             sequence: 9,

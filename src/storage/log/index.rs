@@ -198,7 +198,7 @@ mod tests {
     use crate::storage::sim_disk::SimDisk;
 
     #[test]
-    fn a_link_behind_the_end_of_any_segment_is_not_believed() {
+    fn a_link_offset_beyond_the_maximum_segment_length_is_rejected() {
         for (offset, is_good) in [(0, true), (SEGMENT_LEN_MAX, true), (SEGMENT_LEN_MAX + 1, false), (u64::MAX, false)] {
             let previous = Position { offset, ..Position::start(7, Zxid::ZERO) };
             let header = SegmentHeader { log_id: 7, sequence: 1, segment_len: 16 << 10, zxid_first: Zxid(1), previous };

@@ -158,14 +158,14 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_of_two_is_read() {
+    fn the_newer_of_two_markers_is_read() {
         assert_eq!(Marker::read(&file(&[])), Markers { newest: None, damaged: None });
         assert_eq!(Marker::read(&file(&[marker(0)])).newest, Some(marker(0)));
         assert_eq!(Marker::read(&file(&[marker(0), marker(1), marker(2)])).newest, Some(marker(2)));
     }
 
     #[test]
-    fn a_counter_that_has_no_next_is_not_believed() {
+    fn a_marker_with_the_maximum_counter_is_treated_as_corrupted() {
         let markers = Marker::read(&file(&[marker(4), marker(u64::MAX)]));
         assert_eq!(markers.newest, Some(marker(4)));
         assert!(markers.damaged.is_some());

@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn zeros_behind_the_last_frame_are_a_clean_end() {
+    fn zeros_after_the_last_frame_are_a_clean_end() {
         let (bytes, places) = segment(&[100, 20_000], false);
         assert_eq!(tail(&bytes, places[2]), Ok(Tail::Clean));
     }
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn any_flipped_bit_of_the_last_frame_is_rot() {
+    fn any_flipped_bit_of_the_last_frame_is_corruption() {
         for len in [100, 100_000] {
             let (bytes, places) = segment(&[100, len], false);
             for offset in (places[1].offset as usize..places[2].offset as usize).step_by(129) {
@@ -413,11 +413,11 @@ mod tests {
     }
 
     #[test]
-    fn a_hole_with_a_good_frame_behind_it_is_rot() {
+    fn a_hole_followed_by_a_valid_frame_is_corruption() {
         let (mut bytes, places) = segment(&[100, 100, 100], false);
         let start = places[1].offset as usize;
         bytes[start..start + BLOCK_LEN].fill(0);
-        let (offset, what) = tail(&bytes, places[1]).expect_err("rot");
+        let (offset, what) = tail(&bytes, places[1]).expect_err("corruption");
         assert_eq!(offset, places[1].offset);
         assert!(what.contains(&format!("offset {}", places[2].offset)), "{what}");
     }
@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_beyond_a_torn_frame_are_rot() {
+    fn bytes_beyond_a_torn_frame_are_corruption() {
         let (mut bytes, places) = segment(&[100, 2000], false);
         let hole = places[1].offset as usize + SECTOR_LEN;
         bytes[hole..hole + SECTOR_LEN].fill(0);
@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_from_elsewhere_is_rot() {
+    fn a_frame_from_another_offset_log_or_chain_is_corruption() {
         let (bytes, places) = segment(&[100, 100, 100], false);
         let (one, two, three) = (places[0].offset as usize, places[1].offset as usize, places[2].offset as usize);
         let mut swapped = bytes.clone();
@@ -454,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn an_opening_write_without_its_header_is_torn_but_with_a_second_frame_it_is_rot() {
+    fn a_segment_without_a_header_is_torn_with_one_frame_and_corrupted_with_two() {
         let before = Position::start(LOG, Zxid::ZERO);
         let (bytes, _) = segment(&[100], false);
         assert!(matches!(check_unopened(&bytes, 1, LOG, before), Ok(Tail::Torn { .. })));

@@ -44,7 +44,7 @@ fn contents(view: &View) -> Vec<String> {
 }
 
 #[test]
-fn every_kind_of_znode_comes_back_from_a_snapshot_and_from_the_log() {
+fn every_kind_of_znode_is_recovered_from_a_snapshot_and_from_the_log() {
     let mut disk = SimDisk::new(3);
     let empty = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).expect("an empty folder");
     let Recovered { mut tree, log, .. } = empty;
@@ -100,7 +100,7 @@ fn every_kind_of_znode_comes_back_from_a_snapshot_and_from_the_log() {
     let snapshot = core.snapshots()[0];
     for threads in [0, 1, 3] {
         let how = Options { threads, ..Options::default() };
-        let from_snapshot = recover(&mut disk.clone(), &how, &mut |_| {}).expect("a sound folder");
+        let from_snapshot = recover(&mut disk.clone(), &how, &mut |_| {}).expect("a valid directory");
         assert_eq!(from_snapshot.snapshot, Some(snapshot));
         let logged = SimDisk::with_files(disk.files());
         logged.lose(&snapshot_name(snapshot));
@@ -118,7 +118,7 @@ fn every_kind_of_znode_comes_back_from_a_snapshot_and_from_the_log() {
 
 /// ZOOKEEPER-4643: receiving a leader's transactions does not mean that a new member took part in their epoch.
 #[test]
-fn a_new_member_that_stops_within_its_first_history_is_in_no_epoch_yet() {
+fn a_new_member_that_stops_during_its_first_sync_has_no_current_epoch() {
     let mut disk = SimDisk::new(3);
     let how = Options { is_member: true, history_records_max: 2, history_bytes_max: 1000, ..Options::default() };
     let empty = recover(&mut disk.clone(), &how, &mut |_| {}).expect("an empty folder");
@@ -136,13 +136,13 @@ fn a_new_member_that_stops_within_its_first_history_is_in_no_epoch_yet() {
     }
     core.handle(Command::Append(builder.finish().expect("some records")));
     settle(&mut core, &mut disk);
-    let recovered = recover(&mut disk.crash_image(4), &how, &mut |_| {}).expect("sound");
+    let recovered = recover(&mut disk.crash_image(4), &how, &mut |_| {}).expect("valid");
     assert_eq!(recovered.epochs, Epochs { accepted: Epoch(5), ..Epochs::default() });
     assert_eq!(recovered.history, records[1..]);
     let all = Options { history_records_max: 100, ..how };
-    assert_eq!(recover(&mut disk, &all, &mut |_| {}).expect("sound").history, records);
+    assert_eq!(recover(&mut disk, &all, &mut |_| {}).expect("valid").history, records);
     let few = Options { history_bytes_max: records[0].1.len() * 2 - 1, ..all };
-    assert_eq!(recover(&mut disk, &few, &mut |_| {}).expect("sound").history, records[2..]);
+    assert_eq!(recover(&mut disk, &few, &mut |_| {}).expect("valid").history, records[2..]);
     // A standalone server takes part in no epoch and writes no epoch files.
     let mut disk = SimDisk::new(3);
     let empty = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).expect("an empty folder");
@@ -168,7 +168,7 @@ fn create(tree: &mut Tree, path: &str) -> (Zxid, Vec<u8>) {
 /// leader's snapshot. Recovery must ignore them once the new log exists, even if a power failure prevented their
 /// removal.
 #[test]
-fn snapshots_of_a_replaced_log_are_void() {
+fn snapshots_of_a_replaced_log_are_ignored() {
     let how = core::Options { segment_len: 64 << 10, record_len_max: 6000, ..core::Options::default() };
     let mut old = SimDisk::new(3);
     let Recovered { mut tree, log, .. } =
@@ -190,7 +190,7 @@ fn snapshots_of_a_replaced_log_are_void() {
     let mut with_void = 0;
     for operations in 0.. {
         let mut disk = old.restart();
-        let Recovered { log, .. } = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).expect("sound");
+        let Recovered { log, .. } = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).expect("valid");
         let mut core = LogCore::open(&mut disk, how.clone(), &log, 9).expect("no fault");
         settle(&mut core, &mut disk);
         disk.cut_power_after(disk.operations() + operations);
@@ -200,7 +200,7 @@ fn snapshots_of_a_replaced_log_are_void() {
         for seed in 0..20 {
             let mut image = disk.crash_image(seed);
             let found = recover(&mut image.clone(), &Options::default(), &mut |_| {})
-                .unwrap_or_else(|error| panic!("power off behind {operations} operations, image {seed}: {error}"));
+                .unwrap_or_else(|error| panic!("power off after {operations} operations, image {seed}: {error}"));
             if found.log.tail.log_id == Some(9) {
                 assert_eq!(contents(found.tree.view()), contents(tree.view()));
                 continue;
@@ -210,14 +210,14 @@ fn snapshots_of_a_replaced_log_are_void() {
             with_void += u32::from(has_old(&image));
             let mut core = LogCore::open(&mut image, how.clone(), &found.log, 11).expect("no fault");
             settle(&mut core, &mut image);
-            assert!(!has_old(&image), "they go when the folder is opened");
+            assert!(!has_old(&image), "old snapshots are removed when the directory is opened");
             assert_eq!(core.snapshots(), [Zxid(2)]);
             let kept = image.crash_image(seed).files().into_iter();
             let kept = kept.filter_map(|(name, bytes)| Some((name.strip_suffix(KEPT_SUFFIX)?.to_owned(), bytes)));
             let old = recover(&mut SimDisk::with_files(kept), &Options::default(), &mut |_| {});
             let old =
                 old.unwrap_or_else(|error| panic!("the old state, {operations} operations, image {seed}: {error}"));
-            assert_eq!(contents(old.tree.view()), contents(tree.view()), "the old state is whole under its old names");
+            assert_eq!(contents(old.tree.view()), contents(tree.view()), "the kept files restore the old state");
         }
         if !disk.is_cut() {
             break;
@@ -228,7 +228,7 @@ fn snapshots_of_a_replaced_log_are_void() {
 
 /// ZOOKEEPER-3231: Apache counted corrupted snapshots among those to retain, and so purged the only valid snapshot.
 #[test]
-fn damaged_snapshots_do_not_count_and_go_when_enough_good_ones_are_there() {
+fn corrupted_snapshots_do_not_count_as_retained_and_are_purged_once_enough_valid_ones_exist() {
     let how = core::Options { segment_len: 64 << 10, record_len_max: 6000, ..core::Options::default() };
     assert_eq!(how.snapshots_retained, 3);
     let mut disk = SimDisk::new(3);
@@ -252,7 +252,7 @@ fn damaged_snapshots_do_not_count_and_go_when_enough_good_ones_are_there() {
     for zxid in [2, 3] {
         disk.damage(&snapshot_name(Zxid(zxid)), |bytes| bytes[5000] ^= 1);
     }
-    assert_eq!(run(&mut disk), (vec![Zxid(1), Zxid(4)], 2), "the operator may want to look at them");
+    assert_eq!(run(&mut disk), (vec![Zxid(1), Zxid(4)], 2), "corrupted snapshots are kept for inspection");
     // This start does not read the corrupted snapshots, but their new names still mark them as corrupted.
     assert_eq!(run(&mut disk), (vec![Zxid(1), Zxid(4), Zxid(5)], 0));
     assert!(!disk.files().into_keys().any(|name| name.contains("damaged")));
@@ -260,7 +260,7 @@ fn damaged_snapshots_do_not_count_and_go_when_enough_good_ones_are_there() {
 }
 
 #[test]
-fn a_record_that_is_no_transaction_is_named() {
+fn an_undecodable_record_is_reported_with_its_zxid_and_offset() {
     let mut disk = SimDisk::new(3);
     let empty = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).expect("an empty folder");
     let mut core = LogCore::open(&mut disk, core::Options::default(), &empty.log, 9).expect("no fault");
@@ -268,6 +268,6 @@ fn a_record_that_is_no_transaction_is_named() {
     builder.push(Zxid(1), b"not a transaction");
     core.handle(Command::Append(builder.finish().expect("one record")));
     settle(&mut core, &mut disk);
-    let error = recover(&mut disk, &Options::default(), &mut |_| {}).err().expect("it cannot be applied");
+    let error = recover(&mut disk, &Options::default(), &mut |_| {}).err().expect("the record is unusable");
     assert!(matches!(error, StorageError::Unusable { zxid: Zxid(1), offset: 4608, .. }), "{error}");
 }

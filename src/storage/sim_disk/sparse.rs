@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_behaves_like_a_vector_and_copies_are_independent() {
+    fn a_sparse_file_behaves_like_a_vector_and_copies_are_independent() {
         let mut random = 7;
         let mut below = |bound: usize| draw(&mut random) as usize % bound;
         let (mut sparse, mut plain) = (Sparse::default(), Vec::new());

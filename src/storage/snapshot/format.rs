@@ -415,13 +415,13 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_snapshot_is_sound() {
+    fn a_complete_snapshot_is_valid() {
         assert_eq!(judge(&snapshot(3)), Ok(6));
         assert_eq!(judge(&snapshot(0)), Ok(0));
     }
 
     #[test]
-    fn every_flipped_bit_swapped_frame_and_cut_is_noticed() {
+    fn flipped_bits_swapped_frames_and_truncation_are_detected() {
         let bytes = snapshot(3);
         for offset in (0..bytes.len()).step_by(61).chain(0..64).chain(4096..4160) {
             let mut rotten = bytes.clone();

@@ -13,7 +13,7 @@ fn certificate(name: &str) -> Vec<u8> {
 }
 
 #[test]
-fn subjects_as_java_writes_them() {
+fn subjects_are_formatted_as_in_java() {
     let told = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stores/subjects.txt")).unwrap();
     assert!(told.lines().count() > 5);
     for line in told.lines() {
@@ -24,7 +24,7 @@ fn subjects_as_java_writes_them() {
 }
 
 #[test]
-fn versions_and_authorities() {
+fn version_and_ca_flag_are_parsed() {
     for (name, version, is_authority) in [
         ("ca.pem", 3, Some(true)),
         ("server.pem", 3, None),
@@ -39,7 +39,7 @@ fn versions_and_authorities() {
 }
 
 #[test]
-fn no_certificate_panics() {
+fn truncated_or_corrupted_certificates_cause_no_panic() {
     let bytes = certificate("client.pem");
     for len in 0..bytes.len() {
         assert!(Certificate::parse(&bytes[..len]).is_err());

@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_will_be_found_is_touched_once_and_nothing_else_is() {
+    fn look_ahead_touches_only_the_requested_entries_once_each() {
         const SEED: u64 = 7;
         // Miri checks these reads, but would take hours for the largest size.
         let longest = if cfg!(miri) { 60 } else { 1000 };

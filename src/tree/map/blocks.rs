@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_are_whole_whoever_frees_them() {
+    fn blocks_stay_intact_when_freed_by_any_thread() {
         const ROUNDS: usize = if cfg!(miri) { 300 } else { 60_000 };
         let makers: Vec<_> = (0..3_usize)
             .map(|maker| {
@@ -299,7 +299,7 @@ mod tests {
                         if held.len() > 100 {
                             let one = held.swap_remove(round * 31 % held.len());
                             // This thread frees a third of the blocks and sends the rest to another thread.
-                            if round % 3 == 0 { drop(one) } else { sender.send(one).expect("it listens") }
+                            if round % 3 == 0 { drop(one) } else { sender.send(one).expect("receiver is alive") }
                         }
                     }
                 });
@@ -307,13 +307,13 @@ mod tests {
             })
             .collect();
         for (maker, freer) in makers {
-            maker.join().expect("no block was harmed");
-            freer.join().expect("no block was harmed");
+            maker.join().expect("no block was corrupted");
+            freer.join().expect("no block was corrupted");
         }
     }
 
     #[test]
-    fn what_one_thread_frees_another_uses() {
+    fn blocks_freed_by_one_thread_are_reused_by_another() {
         const CLASS: usize = CLASSES - 1;
         const COUNT: usize = 3 * KEPT_MAX as usize;
         let make = || {
@@ -323,7 +323,7 @@ mod tests {
                 (0..COUNT).map(|_| make()).collect::<BTreeSet<_>>()
             })
             .join()
-            .expect("made")
+            .expect("the allocating thread succeeds")
         };
         let made = make();
         let given = made.clone();
@@ -335,7 +335,7 @@ mod tests {
             }
         })
         .join()
-        .expect("freed");
-        assert!(make() == made, "freed blocks lie idle");
+        .expect("the freeing thread succeeds");
+        assert!(make() == made, "freed blocks were not reused");
     }
 }

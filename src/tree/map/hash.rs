@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn prefixes_have_the_hashes_that_they_have_alone() {
+    fn incremental_prefix_hashes_match_one_shot_hashes() {
         let bytes: Vec<u8> = (0..100).collect();
         for step in 1..40 {
             let mut hasher = PrefixHasher::new(7, &bytes);

@@ -560,7 +560,7 @@ impl Heap {
                     count += slots.len();
                     self.retire(Node::bucket(bucket));
                 },
-                Child::Branch(_) => unreachable!("a branch weighs too much to be joined"),
+                Child::Branch(_) => unreachable!("a branch has too many leaves to be joined"),
             }
         }
         assert!(count == weight, "a bucket's slot miscounts its leaves");

@@ -198,7 +198,7 @@ impl Bucket {
         const CAPS: [usize; 7] = [2, 6, 13, 17, 21, 25, BUCKET_SPLIT];
         // Only hash collisions need larger buckets.
         let cap = CAPS.into_iter().find(|&fits| cap <= fits).unwrap_or_else(|| cap.next_multiple_of(BUCKET_SPLIT));
-        let cap = u32::try_from(cap).expect("a bucket of more than four thousand million colliding keys");
+        let cap = u32::try_from(cap).expect("a bucket has fewer than 2^32 colliding keys");
         let node = pool.allocate(Self::layout(cap)).cast::<BucketHead>();
         // SAFETY: fresh memory of a layout that begins with the head.
         unsafe { node.write(BucketHead { version, len: 0, cap }) };
@@ -208,7 +208,7 @@ impl Bucket {
     fn layout(cap: u32) -> Layout {
         let (layout, offset) = Layout::array::<Slot>(cap as usize)
             .and_then(|slots| Layout::new::<BucketHead>().extend(slots))
-            .expect("a bucket beyond the address space");
+            .expect("a bucket fits in the address space");
         debug_assert!(offset == size_of::<BucketHead>());
         layout
     }

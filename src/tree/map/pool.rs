@@ -136,7 +136,7 @@ impl Pool {
     /// Pops a block from a non-empty free list.
     #[inline(always)]
     fn pop(&mut self, class: usize) -> NonNull<u8> {
-        let node = NonNull::new(self.free[class]).expect("its bit says that there is one");
+        let node = NonNull::new(self.free[class]).expect("the free list is not empty");
         // SAFETY: a free list holds only free nodes of this pool, initialized by `push`.
         self.free[class] = unsafe { node.as_ref().next };
         self.non_empty &= !(u64::from(self.free[class].is_null()) << class);
@@ -238,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_larger_block_that_nobody_wants_is_cut_up() {
+    fn a_larger_free_block_is_split_for_smaller_allocations() {
         let layout = |len| Layout::from_size_align(len, STEP).unwrap();
         let mut pool = Pool::new();
         let large: Vec<_> = (0..1000).map(|_| pool.allocate(layout(272))).collect();
@@ -276,7 +276,7 @@ mod tests {
                 unsafe { pool.free(block, layout) };
             }
         }
-        assert!(pool.chunks_len < 2 << 20, "memory is not used again: {}", pool.chunks_len);
+        assert!(pool.chunks_len < 2 << 20, "memory is not reused: {}", pool.chunks_len);
         // The blocks stay valid after another pool absorbs this one.
         let mut heir = Pool::new();
         let layout = Layout::from_size_align(64, 8).unwrap();

@@ -253,13 +253,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_own_the_same_bytes_and_the_last_frees_them() {
+    fn clones_share_the_bytes_and_the_last_owner_frees_them() {
         for bytes in [&b""[..], b"a", b"bytes of some length"] {
             let first = SharedBytes::from(bytes);
             let others = vec![first.clone(); 5];
             let readers: Vec<_> = others.into_iter().map(|own| thread::spawn(move || own.len())).collect();
             drop(first);
-            readers.into_iter().for_each(|reader| assert_eq!(reader.join().expect("ends"), bytes.len()));
+            readers.into_iter().for_each(|reader| assert_eq!(reader.join().expect("no panic"), bytes.len()));
         }
     }
 
@@ -277,12 +277,12 @@ mod tests {
     }
 
     #[test]
-    fn a_text_is_one_word_and_behaves_as_text() {
+    fn a_shared_string_is_pointer_sized_and_behaves_like_str() {
         assert_eq!((size_of::<SharedStr>(), size_of::<Option<SharedStr>>()), (8, 8));
         let lengths = [254, 255, 256, 70_000].map(|len| "x".repeat(len));
         for text in ["", "/", "/a/b", "/日本語/ü"].into_iter().chain(lengths.iter().map(String::as_str)) {
             let shared = SharedStr::from(text);
-            let other = thread::scope(|scope| scope.spawn(|| shared.clone()).join().expect("ends"));
+            let other = thread::scope(|scope| scope.spawn(|| shared.clone()).join().expect("no panic"));
             drop(shared);
             assert_eq!(
                 (&*other, other.len(), format!("{other} {other:?}")),

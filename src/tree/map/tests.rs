@@ -337,7 +337,7 @@ impl<const HASH: u8> World<HASH> {
         let stats = self.heap.stats();
         assert_eq!(stats.live_versions, self.held.len() + self.abandoned.len());
         if self.abandoned.is_empty() {
-            assert_eq!(stats.nodes, nodes.len(), "nodes alive, and nodes that live versions show");
+            assert_eq!(stats.nodes, nodes.len(), "allocated nodes vs. nodes reachable from live versions");
             assert_eq!(stats.retired_nodes, nodes.len() - current);
         } else {
             assert!(stats.nodes >= nodes.len());
@@ -476,7 +476,7 @@ fn edits_within_a_version_copy_each_node_once() {
 /// An old snapshot retains its own nodes, but not nodes that were both created and retired after it. This is the reason
 /// why each version has its own bag.
 #[test]
-fn an_old_version_keeps_nothing_of_what_came_after() {
+fn an_old_version_does_not_retain_nodes_of_later_versions() {
     let mut world = World::<GOOD>::new(3);
     for i in 0..500u64 {
         world.map.insert(&mut world.heap, item(&world.count, &format!("/{i}"), i));
@@ -500,7 +500,7 @@ fn an_old_version_keeps_nothing_of_what_came_after() {
 }
 
 #[test]
-fn a_walk_in_slices_is_the_whole_walk() {
+fn a_walk_in_slices_matches_an_uninterrupted_walk() {
     for n in [0u64, 1, 2, 20, 33, 34, 500, 5_000] {
         let mut world = World::<GOOD>::new(n);
         for i in 0..n {
@@ -517,7 +517,7 @@ fn a_walk_in_slices_is_the_whole_walk() {
                 break;
             }
             slices.extend(slice);
-            assert!(slices.len() <= whole.len(), "a walk without end");
+            assert!(slices.len() <= whole.len(), "the walk does not terminate");
         }
         assert_eq!(whole, slices);
         // Using a cursor from another map gives arbitrary results, but is safe.
@@ -545,7 +545,7 @@ fn colliding_walk_in_slices() {
 }
 
 #[test]
-fn reclaim_in_small_steps_gets_there() {
+fn reclaim_in_small_steps_frees_all_retired_nodes() {
     let mut world = World::<GOOD>::new(4);
     for i in 0..1_000u64 {
         world.map.insert(&mut world.heap, item(&world.count, &format!("/{i}"), i));
@@ -600,7 +600,7 @@ fn pins_outlive_the_writer() {
 }
 
 #[test]
-fn a_dropped_heap_frees_what_nobody_reads() {
+fn dropping_the_heap_frees_unpinned_entries() {
     let mut world = World::<GOOD>::new(6);
     for _ in 0..500 {
         world.edit(50);

@@ -60,14 +60,14 @@ fn enter_lists(view: &View, loader: &mut Loader) -> BTreeMap<AclId, AclId> {
 
 fn assert_same_znodes(ours: &View, theirs: &View, paths: &[&str]) {
     for path in paths {
-        let (one, other) = (ours.znode(path).expect("loaded"), theirs.znode(path).expect("there"));
+        let (one, other) = (ours.znode(path).expect("loaded"), theirs.znode(path).expect("in the source"));
         assert_eq!((one.stat(), one.data()), (other.stat(), other.data()), "{path}");
         assert_eq!(ours.acl(one.acl_id()), theirs.acl(other.acl_id()), "{path}");
     }
 }
 
 #[test]
-fn in_parts_it_is_the_same_tree() {
+fn loading_in_parts_yields_the_same_tree() {
     let tree = grown();
     let view = tree.view();
     let mut paths: Vec<&str> = view.iter().map(|znode| &**znode.path()).collect();
@@ -84,7 +84,7 @@ fn in_parts_it_is_the_same_tree() {
                 part.add(path, znode.data(), lists[&znode.acl_id()], znode.persisted());
             }
             assert_eq!(made.iter().map(Part::len).sum::<usize>(), paths.len());
-            made.into_iter().for_each(|part| loader.insert_part(part).expect("its lists are known"));
+            made.into_iter().for_each(|part| loader.insert_part(part).expect("the part's ACLs are known"));
             // With two threads either closure may finish first, so test both orders.
             let loaded = loader.finish_load_by(view.zxid(), &|one, other| {
                 if parts == 2 {
@@ -103,7 +103,7 @@ fn in_parts_it_is_the_same_tree() {
             assert_same_znodes(loaded.view(), view, &paths);
             if hash_seed == 7 {
                 let walked = walk(loaded.view());
-                assert_eq!(*first.get_or_insert_with(|| walked.clone()), walked, "another order, with {parts} parts");
+                assert_eq!(*first.get_or_insert_with(|| walked.clone()), walked, "order differs with {parts} parts");
             }
 
             // The loaded tree applies and rewinds transactions like any other tree.
@@ -177,7 +177,7 @@ fn a_tree_is_loaded_from_its_znodes_in_any_order() {
 }
 
 #[test]
-fn znodes_that_are_no_tree_are_an_error() {
+fn znodes_that_do_not_form_a_tree_fail_to_load() {
     let mut world = World::new();
     world.create("/a", "");
     world.create("/a/b", "");
@@ -189,7 +189,7 @@ fn znodes_that_are_no_tree_are_an_error() {
 }
 
 #[test]
-fn parts_that_are_no_tree_are_an_error() {
+fn parts_that_do_not_form_a_tree_fail_to_load() {
     let stat = StatPersisted::default();
     let load = |paths: &[&[&str]], list: AclId| {
         let mut loader = Loader::new(OPTIONS);

@@ -71,7 +71,7 @@ impl Model {
         let is_above = |subject: &&String| path == *subject || path.starts_with(&format!("{subject}/"));
         let Some(subject) = self.quotas.iter().filter(is_above).max_by_key(|subject| subject.len()) else { return };
         let Some(node) = self.nodes.get_mut(&format!("/zookeeper/quota{subject}/zookeeper_stats")) else { return };
-        let text = String::from_utf8(node.data.take().unwrap_or_default()).expect("only usage is written there");
+        let text = String::from_utf8(node.data.take().unwrap_or_default()).expect("the stats znode is UTF-8");
         let mut numbers =
             text.split(',').map(|pair| pair.split_once('=').map(|(_, n)| n.parse::<i64>().expect("a number")));
         let (old_count, old_bytes) = (numbers.next().flatten().unwrap_or(-1), numbers.next().flatten().unwrap_or(-1));
@@ -135,7 +135,7 @@ impl Model {
         }
         let exists = self.nodes.contains_key(&path);
         if !exists || header.op == OpCode::CREATE {
-            let stat = &mut self.nodes.get_mut(&parent).expect("it is there").stat;
+            let stat = &mut self.nodes.get_mut(&parent).expect("the znode exists").stat;
             let cversion = if create.parent_cversion == -1 { stat.cversion + 1 } else { create.parent_cversion };
             if cversion > stat.cversion {
                 (stat.cversion, stat.pzxid) = (cversion, header.zxid);
@@ -143,7 +143,7 @@ impl Model {
         }
         let acl = create.acl.clone().into_owned();
         if exists {
-            self.nodes.get_mut(&path).expect("it is there").acl = acl;
+            self.nodes.get_mut(&path).expect("the znode exists").acl = acl;
             return (ErrorCode::NODE_EXISTS, None);
         }
         let stat = StatPersisted {
@@ -170,7 +170,7 @@ impl Model {
                 let all: Vec<&Node> = all.iter().filter_map(|path| self.nodes.get(path)).collect();
                 let bytes: usize = all.iter().map(|node| node.data.as_ref().map_or(0, Vec::len)).sum();
                 let usage = format!("count={},bytes={bytes}", all.len());
-                self.nodes.get_mut(&path).expect("just made").data = Some(usage.into_bytes());
+                self.nodes.get_mut(&path).expect("the znode was just created").data = Some(usage.into_bytes());
             }
         }
         let answer = Stat { data_length: bytes as i32, ..self.stat(&path) };
@@ -205,8 +205,8 @@ impl Model {
             assert_eq!(znode.data(), node.data.as_deref(), "data of {path}");
             assert_eq!(znode.persisted(), node.stat, "stat of {path}");
             assert_eq!(znode.stat(), self.stat(path), "stat of {path}");
-            assert_eq!(view.acl(znode.acl_id()).list, node.acl, "list of {path}");
-            assert_eq!(view.all_children_number(path), self.below(path).len(), "all below {path}");
+            assert_eq!(view.acl(znode.acl_id()).list, node.acl, "ACL of {path}");
+            assert_eq!(view.all_children_number(path), self.below(path).len(), "descendants of {path}");
         }
         assert_eq!(view.quotas().collect::<BTreeSet<_>>(), self.quotas.iter().map(|subject| &**subject).collect());
     }
@@ -359,7 +359,7 @@ fn run(seed: u64, steps: u64) -> u64 {
 }
 
 #[test]
-fn random_transactions_end_where_the_model_ends() {
+fn the_tree_matches_the_model_under_random_transactions() {
     let steps_with_quota: u64 = (1..=12).map(|seed: u64| run(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15), 1500)).sum();
     assert!(steps_with_quota > 1000, "only {steps_with_quota} steps with a quota");
 }

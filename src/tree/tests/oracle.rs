@@ -18,7 +18,7 @@ fn records() -> Vec<TxnRecord<'static>> {
     let mut records = Vec::new();
     while !reader.is_empty() {
         reader.i64().expect("a checksum");
-        let record = reader.buffer().expect("a length and so many bytes").expect("not null");
+        let record = reader.buffer().expect("a length-prefixed record").expect("not null");
         assert_eq!(reader.u8(), Ok(b'B'));
         records.push(TxnRecord::decode(record).expect("a transaction"));
     }
@@ -30,11 +30,11 @@ fn records() -> Vec<TxnRecord<'static>> {
 fn check_digest(tree: &Tree, record: &TxnRecord<'_>) {
     let digest = TxnDigest { version: TxnDigest::VERSION, tree: tree.view().digest() };
     let expected = (record.header.op != OpCode::ERROR).then_some(digest);
-    assert_eq!(record.digest, expected, "digest behind {record:?}");
+    assert_eq!(record.digest, expected, "digest after {record:?}");
 }
 
 #[test]
-fn each_digest_is_apaches() {
+fn each_digest_matches_apaches() {
     let records = records();
     let (mut ops, mut changes) = (BTreeSet::new(), Vec::new());
     let mut tree = Tree::new(OPTIONS);
@@ -76,7 +76,7 @@ fn each_digest_is_apaches() {
 }
 
 #[test]
-fn each_znode_is_as_apaches_clients_saw_it() {
+fn each_znode_matches_the_state_read_from_apache() {
     let mut tree = Tree::new(OPTIONS);
     for record in records() {
         tree.apply(&record.header, &record.txn, &mut Vec::new());
@@ -108,7 +108,7 @@ fn each_znode_is_as_apaches_clients_saw_it() {
         let entries = view.acl(znode.acl_id()).list.iter();
         let acl: Value =
             entries.map(|acl| serde_json::json!([acl.perms.0, acl.id.scheme, acl.id.id])).collect::<Vec<_>>().into();
-        assert_eq!(json["acl"], acl, "list of {path}");
+        assert_eq!(json["acl"], acl, "ACL of {path}");
         seen += 1;
     }
     assert_eq!(seen + 1, view.node_count());
@@ -131,7 +131,7 @@ fn each_znode_is_as_apaches_clients_saw_it() {
 /// Apache's snapshots are fuzzy, so it replays transactions that have already taken effect. Replaying any suffix of the
 /// log over the final state must yield that state again.
 #[test]
-fn a_replay_over_a_later_state_ends_the_same() {
+fn a_replay_over_a_later_state_yields_the_same_tree() {
     let records = records();
     let last = records.iter().rev().find_map(|record| record.digest).map(|digest| digest.tree);
     for start in [0, 1, records.len() / 3, records.len() / 2, records.len() - 1] {
@@ -146,7 +146,7 @@ fn a_replay_over_a_later_state_ends_the_same() {
 
 /// No sequence of well-formed transactions makes the tree panic or break its invariants.
 #[test]
-fn spoilt_transactions_spoil_nothing() {
+fn corrupted_transactions_do_not_break_tree_invariants() {
     let mut encoded = Vec::new();
     let records: Vec<Vec<u8>> = records()
         .iter()

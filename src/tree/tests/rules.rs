@@ -62,7 +62,7 @@ impl World {
 }
 
 #[test]
-fn a_new_tree_is_what_apache_begins_with() {
+fn a_new_tree_matches_apaches_initial_tree() {
     let tree = Tree::new(OPTIONS);
     let view = tree.view();
     check(view);
@@ -77,7 +77,7 @@ fn a_new_tree_is_what_apache_begins_with() {
 }
 
 #[test]
-fn a_creation_tells_the_znode_then_its_parent() {
+fn create_triggers_watches_on_the_znode_then_on_its_parent() {
     let mut world = World::new();
     let applied = world.create("/a", "data");
     let stat = applied.stat.expect("create2 answers with a stat");
@@ -99,12 +99,12 @@ fn a_parents_cversion_and_pzxid_only_grow() {
     world.apply_at(6, OpCode::CREATE, &create("/b", b"", CreateKind::Persistent, 3));
     assert_eq!(seen(&world), (9, 5), "an old cversion changes neither");
     world.apply_at(7, OpCode::CREATE, &create("/c", b"", CreateKind::Persistent, -1));
-    assert_eq!(seen(&world), (10, 7), "-1 counts up");
+    assert_eq!(seen(&world), (10, 7), "-1 increments the cversion");
     world.apply_at(4, OpCode::DELETE, &Txn::Delete { path: "/c".into() });
     assert_eq!(seen(&world), (10, 7), "an old deletion changes neither");
     assert_eq!(world.tree.view().zxid(), Zxid(7));
     world.apply_at(8, OpCode::DELETE, &Txn::Delete { path: "/gone".into() });
-    assert_eq!(seen(&world), (10, 8), "even that of a child that is not there counts for pzxid");
+    assert_eq!(seen(&world), (10, 8), "deleting a missing child still advances pzxid");
     // If the child exists, `create` advances the parent's cversion and pzxid but `create2` does not, as in Apache.
     let txn = create("/a", b"", CreateKind::Persistent, 20);
     assert_eq!(world.apply_at(9, OpCode::CREATE2, &txn).err, ErrorCode::NODE_EXISTS);
@@ -115,7 +115,7 @@ fn a_parents_cversion_and_pzxid_only_grow() {
 }
 
 #[test]
-fn an_existing_znode_takes_the_list_of_its_replayed_creation() {
+fn a_replayed_create_sets_the_acl_of_an_existing_znode() {
     let mut world = World::new();
     world.create("/a", "");
     let txn = Txn::Create(CreateTxn {
@@ -131,7 +131,7 @@ fn an_existing_znode_takes_the_list_of_its_replayed_creation() {
 }
 
 #[test]
-fn a_deletion_tells_both_tables_then_the_parent() {
+fn delete_triggers_data_and_child_watches_then_the_parents_watches() {
     let mut world = World::new();
     world.create("/a", "");
     world.create("/a/b", "xyz");
@@ -147,7 +147,7 @@ fn a_deletion_tells_both_tables_then_the_parent() {
 }
 
 #[test]
-fn a_deletion_replayed_over_a_later_snapshot_takes_what_is_below() {
+fn a_delete_replayed_over_a_later_snapshot_removes_the_descendants() {
     let mut world = World::new();
     world.create("/a", "");
     world.create_kind("/a/e", "", CreateKind::Ephemeral);
@@ -159,7 +159,7 @@ fn a_deletion_replayed_over_a_later_snapshot_takes_what_is_below() {
 }
 
 #[test]
-fn setting_data_sets_the_version_it_says() {
+fn set_data_takes_the_version_from_the_transaction() {
     let mut world = World::new();
     world.create("/a", "one");
     let stat = world.set("/a", "three", 7).stat.expect("setData answers with a stat");
@@ -178,7 +178,7 @@ fn setting_data_sets_the_version_it_says() {
 }
 
 #[test]
-fn setting_a_list_changes_aversion_and_tells_no_one() {
+fn set_acl_changes_aversion_and_triggers_no_watch() {
     let mut world = World::new();
     world.create("/a", "");
     let set = |path: &'static str| Txn::SetAcl { path: path.into(), acl: AclList::READ_ONLY, version: 4 };
@@ -188,13 +188,13 @@ fn setting_a_list_changes_aversion_and_tells_no_one() {
     assert_eq!(world.apply(OpCode::SET_ACL, &set("/b")).err, ErrorCode::NO_NODE);
     world.create("/a/b", "");
     assert_eq!(world.changes[0].acl.list, AclList::OPEN);
-    assert_eq!(world.changes[1].acl.list, AclList::READ_ONLY, "the parent's list is asked for its children");
+    assert_eq!(world.changes[1].acl.list, AclList::READ_ONLY, "a child event carries the parent's ACL");
     world.delete("/a");
-    assert_eq!(world.changes[0].acl.list, AclList::READ_ONLY, "of a deleted znode the last list");
+    assert_eq!(world.changes[0].acl.list, AclList::READ_ONLY, "a delete event carries the znode's last ACL");
 }
 
 #[test]
-fn a_session_takes_its_ephemerals_along() {
+fn closing_a_session_deletes_its_ephemerals() {
     let mut world = World::new();
     for path in ["/b", "/a", "/c"] {
         let stat = world.create_kind(path, "", CreateKind::Ephemeral).stat.expect("a stat");
@@ -205,7 +205,7 @@ fn a_session_takes_its_ephemerals_along() {
     let paths = Some(vec!["/c".into(), "/gone".into(), "/kept".into()]);
     world.apply(OpCode::CLOSE_SESSION, &Txn::CloseSession { paths });
     let deleted: Vec<_> = world.changes.iter().step_by(2).map(|change| &*change.path).collect();
-    assert_eq!(deleted, ["/c", "/kept", "/a", "/b"], "the record's first, in its order, then the rest");
+    assert_eq!(deleted, ["/c", "/kept", "/a", "/b"], "listed paths first, in order, then the rest");
     world.create_kind("/d", "", CreateKind::Ephemeral);
     world.apply(OpCode::CLOSE_SESSION, &Txn::CloseSession { paths: None });
     assert_eq!(world.tree.view().ephemeral_count(), 0);
@@ -230,7 +230,7 @@ fn containers_and_ttls_are_listed_and_hide_their_owner() {
 }
 
 #[test]
-fn a_multi_is_one_zxid_and_its_parts_see_each_other() {
+fn a_multi_has_one_zxid_and_its_operations_see_earlier_ones() {
     let mut world = World::new();
     let sub = |op, txn| SubTxn { op, txn };
     let applied = world.apply(
@@ -252,7 +252,7 @@ fn a_multi_is_one_zxid_and_its_parts_see_each_other() {
 }
 
 #[test]
-fn a_failed_multi_takes_a_zxid_and_nothing_else() {
+fn a_failed_multi_only_advances_the_zxid() {
     let mut world = World::new();
     world.create("/a", "");
     let digest = world.tree.view().digest();
@@ -276,7 +276,7 @@ fn a_failed_multi_takes_a_zxid_and_nothing_else() {
 }
 
 #[test]
-fn an_operation_that_no_multi_has_ends_it() {
+fn a_multi_stops_at_an_unsupported_operation() {
     let mut world = World::new();
     let sub = |op, txn| SubTxn { op, txn };
     let applied = world.apply(
@@ -292,7 +292,7 @@ fn an_operation_that_no_multi_has_ends_it() {
 }
 
 #[test]
-fn sessions_and_errors_take_their_zxid() {
+fn session_and_error_transactions_advance_the_zxid() {
     let mut world = World::new();
     let digest = world.tree.view().digest();
     world.apply(OpCode::CREATE_SESSION, &Txn::CreateSession { timeout_ms: 4000 });
@@ -302,7 +302,7 @@ fn sessions_and_errors_take_their_zxid() {
 }
 
 #[test]
-fn paths_that_are_none_are_refused() {
+fn invalid_paths_are_rejected() {
     let mut world = World::new();
     for path in ["", "a", "//a", "/a/", "/x/y"] {
         assert_eq!(world.create(path, "").err, ErrorCode::NO_NODE, "{path:?}");
@@ -316,7 +316,7 @@ fn paths_that_are_none_are_refused() {
 /// A client may repeatedly create and delete a quota, even one that covers all znodes. Each new quota must start with
 /// the current usage of its subtree.
 #[test]
-fn the_usage_of_a_new_quota_follows_all_earlier_changes() {
+fn the_usage_of_a_new_quota_includes_all_earlier_changes() {
     let mut world = World::new();
     for path in
         ["/a", "/a/b", "/a/b/c", "/a/bb", "/zookeeper/quota/a", "/zookeeper/quota/a/b", "/zookeeper/quota/a/b/c"]
@@ -388,7 +388,7 @@ fn totals_of_deep_subtrees_stay_until_their_znodes_are_deleted() {
 }
 
 #[test]
-fn the_usage_of_the_deepest_quota_is_kept() {
+fn writes_update_the_usage_of_the_deepest_quota() {
     const STATS: &str = "/zookeeper/quota/a/zookeeper_stats";
     let mut world = World::new();
     world.create("/a", "12345");
@@ -399,7 +399,7 @@ fn the_usage_of_the_deepest_quota_is_kept() {
     world.create("/a/c", "1");
     let version = world.znode("/a").persisted().version;
     world.create(STATS, "");
-    assert_eq!(world.data(STATS), "count=3,bytes=9", "counted anew when the znode comes to be");
+    assert_eq!(world.data(STATS), "count=3,bytes=9", "creating the stats znode recounts the usage");
     let digest = world.tree.view().digest();
     world.create("/a/d", "12");
     assert_eq!(world.data(STATS), "count=4,bytes=11");
@@ -409,7 +409,7 @@ fn the_usage_of_the_deepest_quota_is_kept() {
     world.delete("/a/b");
     assert_eq!(world.data(STATS), "count=3,bytes=6");
     assert_eq!((world.znode(STATS).persisted().version, world.znode("/a").persisted().version), (0, version));
-    assert_eq!(events(&world.changes).len(), 2, "watchers hear nothing of the usage");
+    assert_eq!(events(&world.changes).len(), 2, "usage updates trigger no watch");
     world.create("/other", "123");
     assert_eq!(world.data(STATS), "count=3,bytes=6");
     world.delete("/zookeeper/quota/a/zookeeper_limits");
@@ -434,7 +434,7 @@ fn digests_are_sampled() {
 }
 
 #[test]
-fn a_version_stays_and_a_rewind_leads_back_to_it() {
+fn a_version_is_immutable_and_a_rewind_restores_it() {
     let mut world = World::new();
     world.create("/a", "one");
     world.create("/zookeeper/quota/a", "");
@@ -464,7 +464,7 @@ fn a_version_stays_and_a_rewind_leads_back_to_it() {
 }
 
 #[test]
-fn what_a_snapshot_kept_is_freed_bit_by_bit() {
+fn nodes_retained_by_a_snapshot_are_freed_incrementally() {
     let mut world = World::new();
     for n in 0..3000 {
         let path = format!("/n{n}");
@@ -478,14 +478,14 @@ fn what_a_snapshot_kept_is_freed_bit_by_bit() {
     }
     drop(world.tree.create_version());
     let kept = world.tree.heap_stats().retired_nodes;
-    assert!(kept > 6000, "each of 3000 znodes is a node of the map, and one of its parent's children: {kept}");
+    assert!(kept > 6000, "each of 3000 znodes retains a map node and a child list node: {kept}");
     check(&snapshot);
     drop(snapshot);
     let mut cuts = 0;
     while world.tree.heap_stats().retired_nodes > 0 {
         drop(world.tree.create_version());
         cuts += 1;
-        assert!(cuts < 100, "never done: {:?}", world.tree.heap_stats());
+        assert!(cuts < 100, "reclamation does not finish: {:?}", world.tree.heap_stats());
     }
     assert!(cuts > 3, "{kept} nodes were freed in {cuts} cuts");
     assert!(world.tree.reclaim(usize::MAX));
@@ -495,7 +495,7 @@ fn what_a_snapshot_kept_is_freed_bit_by_bit() {
 /// These types are passed between threads. The tree goes to the replica, versions go to the shards and the log, and
 /// decoded parts go to the loader.
 #[test]
-fn what_has_to_cross_threads_may() {
+fn types_that_cross_threads_are_send_or_sync() {
     fn sent<T: Send>() {}
     fn shared<T: Send + Sync>() {}
     sent::<Tree>();
@@ -508,7 +508,7 @@ fn what_has_to_cross_threads_may() {
 }
 
 #[test]
-fn a_walk_pauses_and_goes_on() {
+fn a_walk_pauses_and_resumes() {
     let mut world = World::new();
     for n in 0..100 {
         world.create(&format!("/n{n}"), "");
@@ -524,7 +524,7 @@ fn a_walk_pauses_and_goes_on() {
         slices += 1;
         let mut room = 7;
         let done = walk.visit(|znode| {
-            assert!(seen.insert(znode.path().to_string()), "twice");
+            assert!(seen.insert(znode.path().to_string()), "znode visited twice");
             room -= 1;
             room > 0
         });
@@ -532,13 +532,13 @@ fn a_walk_pauses_and_goes_on() {
             break;
         }
     }
-    assert_eq!((slices, walk.left()), (15, 0), "104 znodes by sevens");
+    assert_eq!((slices, walk.left()), (15, 0), "104 znodes in slices of 7");
     assert_eq!(seen, there);
-    assert!(walk.visit(|_| panic!("there is no more")));
+    assert!(walk.visit(|_| panic!("visited a znode after the end")));
 }
 
 #[test]
-fn a_descent_shows_parents_first_while_the_tree_changes() {
+fn a_descent_visits_parents_first_while_the_tree_changes() {
     let mut world = World::new();
     let mut paths: Vec<String> = Vec::new();
     for n in 0..300 {
@@ -559,7 +559,7 @@ fn a_descent_shows_parents_first_while_the_tree_changes() {
                 path == "/" || seen.contains(if parent.is_empty() { "/" } else { parent }),
                 "{path} before its parent"
             );
-            assert!(seen.insert(path), "twice");
+            assert!(seen.insert(path), "znode visited twice");
             room -= 1;
             room > 0
         });
@@ -567,11 +567,11 @@ fn a_descent_shows_parents_first_while_the_tree_changes() {
         world.tree.create_version();
     }
     assert_eq!(seen, there);
-    assert!(descent.visit(|_| panic!("there is no more")));
+    assert!(descent.visit(|_| panic!("visited a znode after the end")));
 }
 
 #[test]
-fn names_of_children_that_are_taken_together_are_all_of_them() {
+fn visit_children_yields_all_children_in_iterator_order() {
     let mut world = World::new();
     let mut have = 0;
     world.create("/a", "");
@@ -582,7 +582,7 @@ fn names_of_children_that_are_taken_together_are_all_of_them() {
         }
         let mut together = Vec::new();
         world.znode("/a").visit_children(|name| together.push(name.to_owned()));
-        assert!(together.iter().eq(world.znode("/a").children()), "{count} in the same order");
+        assert!(together.iter().eq(world.znode("/a").children()), "order of {count} children");
         together.sort();
         let mut wanted: Vec<String> = (0..count).map(|at| format!("n{at}")).collect();
         wanted.sort();

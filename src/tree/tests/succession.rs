@@ -52,7 +52,7 @@ fn another_history_loses_everything_whatever_its_zxids_are() {
     assert_eq!(lost(&own, &World::new()).as_deref().map(str::len), Some(2), "an empty state");
     let mut younger = World::new();
     (0..20).for_each(|number| drop(younger.create(&format!("/new{number}"), "")));
-    assert!(lost(&own, &younger).is_some(), "its root has changed later, but nothing is left of this state");
+    assert!(lost(&own, &younger).is_some(), "a newer root must not hide the loss of all znodes");
     // Recreated znodes differ from the originals, although their paths are the same.
     (0..20).for_each(|number| drop(younger.delete(&format!("/new{number}"))));
     ["/a", "/b"].iter().for_each(|path| drop(younger.create(path, "data")));
@@ -60,7 +60,7 @@ fn another_history_loses_everything_whatever_its_zxids_are() {
 }
 
 #[test]
-fn what_ends_with_its_session_is_no_loss() {
+fn missing_ephemerals_do_not_count_as_data_loss() {
     let mut own = World::new();
     own.create_kind("/lock", "", CreateKind::Ephemeral);
     assert_eq!(lost(&own, &World::new()), None);

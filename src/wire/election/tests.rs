@@ -118,7 +118,7 @@ fn handshake_forms_3720() {
 }
 
 #[test]
-fn handshakes_that_are_none() {
+fn malformed_handshakes_are_rejected() {
     use ElectionDecodeError as E;
     let address = |text: &str| Err(E::Address(text.to_owned()));
     assert_eq!(Hello::read(&hello_bytes(-1, 1, "a:1")), Err(E::HelloVersion(-1)));
@@ -208,7 +208,7 @@ fn config_is_utf8_4787() {
 /// The decoders return a value or an error for any input, and never panic. The test takes valid messages and randomly
 /// changes, truncates or inserts bytes, using a fixed seed.
 #[test]
-fn decoders_are_total() {
+fn decoders_never_panic() {
     let valid = [
         unhex(captured::HELLO),
         hello_bytes(HELLO_V2, 2, "zk2:3888|[::1]:3889|0.0.0.0:1"),
@@ -250,5 +250,5 @@ fn decoders_are_total() {
             good += 1;
         }
     }
-    assert!(good > 1000, "only {good} of the changed bytes still meant something");
+    assert!(good > 1000, "only {good} mutated inputs were decoded");
 }

@@ -39,7 +39,7 @@ impl Leader {
             // Check even a voter's epoch, because any peer that reaches the port can claim to be a voter.
             Self::check_leap(server, accepted, self.own_epoch)?;
         }
-        let link = self.links.get_mut(&id).expect("packet() has found it");
+        let link = self.links.get_mut(&id).expect("packet() checked that the link exists");
         (link.server, link.observer, link.stage, link.accepted) = (server, observer, Handshake::AwaitEpoch, accepted);
         if info.ends_in_steps {
             self.ending_in_steps.insert(server);
@@ -168,7 +168,7 @@ impl Leader {
         }
         let data = packet.body().map_err(|error| format!("ACKEPOCH: {error}"))?;
         let current = Reader::new(data).i32().map_err(|error| format!("ACKEPOCH: {error}"))?;
-        let link = self.links.get_mut(&id).expect("packet() has found it");
+        let link = self.links.get_mut(&id).expect("packet() checked that the link exists");
         link.peer_last = packet.zxid;
         let (server, observer) = (link.server, link.observer);
         if self.phase > LeaderPhase::CollectingAcks {
@@ -254,7 +254,7 @@ impl Leader {
         }
         let (start, last_proposed) = (self.start_of_epoch(), self.last_proposed);
         let (deadline, alive) = (now + self.sync_timeout, self.tick + u64::from(self.options.sync_limit));
-        let link = self.links.get_mut(&id).expect("packet() has found it");
+        let link = self.links.get_mut(&id).expect("packet() checked that the link exists");
         if packet.zxid != start {
             if packet.zxid.counter() == 0 {
                 return Err(format!("ACK of {} instead of NEWLEADER's {start}", packet.zxid));

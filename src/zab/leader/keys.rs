@@ -91,7 +91,7 @@ impl Leader {
         let key = KeyUse::read(packet);
         let counts = self.options.is_member(server) || self.options.strangers == Strangers::Accepted;
         let waits = counts && key == KeyUse::Unable && self.admits_unable_at().is_none_or(|at| now < at);
-        let link = self.links.get_mut(&id).expect("packet() has found it");
+        let link = self.links.get_mut(&id).expect("packet() checked that the link exists");
         link.key = key;
         link.held = waits.then(|| packet.clone());
         self.keys.has_news = true;

@@ -419,7 +419,7 @@ impl Leader {
     fn serve(&mut self, now: Instant, id: LinkId, packet: QuorumPacket) -> Result<(), String> {
         let bad = |error: DecodeError| format!("{:?}: {error}", packet.kind);
         let (deadline, alive) = (now + self.sync_timeout, self.tick + u64::from(self.options.sync_limit));
-        let link = self.links.get_mut(&id).expect("packet() has found it");
+        let link = self.links.get_mut(&id).expect("packet() checked that the link exists");
         link.deadline = deadline;
         link.alive_until_tick = alive;
         link.heard = now;

@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_decisions() {
+    fn the_learners_last_zxid_selects_diff_trunc_or_snap() {
         let max = zxid(4, 1);
         for (peer, wanted, why) in [
             (max, diff(max, max), "a: in step"),
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn an_established_leader_stands_at_the_start_of_its_epoch() {
+    fn sync_plans_of_an_established_leader_at_the_start_of_its_epoch() {
         let mut ring = ring();
         ring.epoch_started(Epoch(6));
         let max = zxid(4, 1);
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_ring() {
+    fn sync_plans_with_an_empty_history() {
         let mut empty = History::new(HistoryOptions::default(), zxid(3, 5));
         for (peer, wanted) in [
             (zxid(3, 5), diff(zxid(3, 5), zxid(3, 5))),
@@ -198,7 +198,7 @@ mod tests {
         }
         empty.epoch_started(Epoch(4));
         assert_eq!(plan(&empty, zxid(3, 5), false), diff(zxid(4, 0), zxid(3, 5)), "nothing is missing");
-        assert_eq!(plan(&empty, zxid(3, 6), false), SyncPlan::Snap, "a tail that (4,0) does not tell us to cut");
+        assert_eq!(plan(&empty, zxid(3, 6), false), SyncPlan::Snap, "TRUNC to (4,0) would keep the extra record");
         assert_eq!(plan(&empty, zxid(4, 1), false), trunc(zxid(4, 0)));
 
         let new = History::new(HistoryOptions::default(), Zxid::ZERO);
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn zk4352_a_ring_from_the_beginning_is_no_diff_for_an_empty_learner() {
+    fn zk4352_an_empty_learner_gets_a_snapshot_even_if_the_history_is_complete() {
         let records = (1..=3).map(|counter| (zxid(1, counter), Bytes::new()));
         let history = History::recovered(HistoryOptions::default(), Zxid::ZERO, records);
         assert_eq!(plan(&history, Zxid::ZERO, false), SyncPlan::Snap);
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn zk4925_a_hole_is_never_bridged() {
+    fn zk4925_a_diff_never_spans_a_zxid_gap() {
         let mut history = ring();
         history.push(zxid(4, 3), Bytes::new());
         assert_eq!(plan(&history, zxid(4, 1), false), SyncPlan::Snap);

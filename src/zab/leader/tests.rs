@@ -123,7 +123,7 @@ fn established() -> Leader {
     assert_eq!(feed(&mut leader, A, ack(START)), [LeaderAction::Established { epoch: EPOCH }, up_to_date, ping]);
     assert!(leader.serves_until() < NOW, "the ACK may have waited while others elected a new leader");
     assert_eq!(feed(&mut leader, A, packet(PacketType::PING, START)), []);
-    assert_eq!(feed(&mut leader, A, ack(START)), [], "of UPTODATE");
+    assert_eq!(feed(&mut leader, A, ack(START)), [], "the ACK of UPTODATE has no effect");
     leader
 }
 
@@ -149,10 +149,10 @@ fn propose(leader: &mut Leader, counter: u32) -> Zxid {
 
 /// ZOOKEEPER-1291: the leader saves the epoch before it proposes it.
 #[test]
-fn zk1319_zk1291_the_epoch_is_saved_before_it_is_said() {
+fn zk1319_zk1291_the_epoch_is_saved_before_it_is_proposed() {
     let mut leader = decided();
     leader.link_opened(NOW, B);
-    assert_eq!(feed(&mut leader, B, follower_info(3, 4)), [], "it waits for the disk");
+    assert_eq!(feed(&mut leader, B, follower_info(3, 4)), [], "the epoch is not saved yet");
     // A completion report for the previously saved epochs is ignored.
     leader.epochs_saved(NOW, Epoch(4), Epoch(4));
     assert_eq!(actions(&mut leader), []);
@@ -174,7 +174,7 @@ fn zk1343_the_epoch_is_above_all_that_a_quorum_has_accepted() {
 }
 
 #[test]
-fn who_may_not_join() {
+fn an_invalid_first_packet_closes_the_link() {
     let data =
         |bytes: &[u8]| QuorumPacket::with_data(PacketType::FOLLOWERINFO, zxid(4, 0), Bytes::copy_from_slice(bytes));
     let later = QuorumPacket::with_data(
@@ -218,7 +218,7 @@ fn a_follower_that_is_ahead_of_the_leader_is_refused() {
 /// Only three of the four servers are up, so the leader needs server 4 despite its longer history. Server 4 cannot be
 /// elected instead, because the others do not know that it may lead.
 #[test]
-fn a_leader_wins_against_records_that_no_quorum_can_have_acknowledged() {
+fn a_leader_truncates_records_that_no_quorum_can_have_acknowledged() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=400000007";
     let grown = Options { last_seen: Some(Arc::new(Membership::parse_text(text).unwrap())), ..options() };
     for (is_counted, of_2, wins) in [(true, 7, true), (true, 8, false), (false, 7, false)] {
@@ -231,7 +231,7 @@ fn a_leader_wins_against_records_that_no_quorum_can_have_acknowledged() {
         leader.epochs_saved(NOW, EPOCH, Epoch(4));
         actions(&mut leader);
         let caused = feed(&mut leader, B, ack_epoch(4, zxid(4, 9)));
-        assert!(is_closed(&caused, B, "is ahead of the leader"), "2 may have the same, and 3");
+        assert!(is_closed(&caused, B, "is ahead of the leader"), "servers 2 and 3 may have these records too");
         let caused = feed(&mut leader, A, ack_epoch(4, zxid(4, of_2)));
         assert_eq!(leader.phase() == LeaderPhase::SavingCurrent, wins, "{is_counted} {of_2}: {caused:?}");
         if wins {
@@ -248,7 +248,7 @@ fn a_leader_wins_against_records_that_no_quorum_can_have_acknowledged() {
 /// quorum of the old configuration had acknowledged the reconfiguration or a later leader. So the leader may truncate
 /// their logs only if it knows that this never happened.
 #[test]
-fn a_leader_wins_against_new_members_only_if_the_old_quorum_lacks_the_proposal() {
+fn a_leader_overrules_new_members_only_if_the_old_quorum_lacks_the_proposal() {
     let text = "server.1=a:1:2\nserver.4=d:1:2\nserver.5=e:1:2\nserver.6=f:1:2\nversion=";
     for (version, of_2, wins) in
         [("400000008", 7, true), ("400000008", 8, false), ("400000007", 7, false), ("300000008", 7, false)]
@@ -292,7 +292,7 @@ fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
 /// A leader can lack the history id that its members have. This happens if an Apache server was leader after the
 /// members received the id.
 #[test]
-fn a_leader_without_a_name_for_its_history_takes_that_of_a_member() {
+fn a_leader_without_a_history_id_adopts_that_of_a_member() {
     for (is_named, last, taken) in [(false, zxid(4, 7), 8), (true, zxid(4, 7), 9), (false, zxid(0, 7), 9)] {
         let options = Options { history: HistoryId(9), is_named, ..options() };
         let mut leader = Leader::new(options, NOW, Epoch(4), Epoch(0), last);
@@ -308,7 +308,7 @@ fn a_leader_without_a_name_for_its_history_takes_that_of_a_member() {
 }
 
 #[test]
-fn after_the_epochs_quorum_even_a_longer_tail_may_join_and_is_cut() {
+fn a_longer_log_is_truncated_once_a_quorum_has_accepted_the_epoch() {
     let mut leader = synchronizing();
     leader.link_opened(NOW, B);
     feed(&mut leader, B, follower_info(3, 4));
@@ -328,7 +328,7 @@ fn zk4643_zk335_zk1081_the_leaders_own_vote_waits_for_its_current_epoch() {
 }
 
 #[test]
-fn zk4685_an_ack_that_overtakes_new_leaders_is_not_taken_for_it() {
+fn zk4685_an_early_proposal_ack_is_not_mistaken_for_the_new_leader_ack() {
     let mut leader = established();
     let first = propose(&mut leader, 1);
     leader.link_opened(NOW, B);
@@ -336,12 +336,12 @@ fn zk4685_an_ack_that_overtakes_new_leaders_is_not_taken_for_it() {
     feed(&mut leader, B, ack_epoch(4, zxid(4, 7)));
     leader.durable(first);
     actions(&mut leader);
-    assert_eq!(feed(&mut leader, B, ack(first)), [], "it has no vote yet");
+    assert_eq!(feed(&mut leader, B, ack(first)), [], "the follower has not acknowledged NEWLEADER yet");
     leader.durable(first);
-    assert_eq!(actions(&mut leader), [], "nor when acks are counted again");
+    assert_eq!(actions(&mut leader), [], "a recount also ignores the early ACK");
     let caused = feed(&mut leader, B, ack(START));
     assert_eq!(kinds(&caused, B), [PacketType::UPTODATE, PacketType::COMMIT]);
-    assert_eq!(caused.last(), Some(&LeaderAction::Commit { through: first }), "now it counts");
+    assert_eq!(caused.last(), Some(&LeaderAction::Commit { through: first }), "the early ACK counts now");
 
     let mut leader = synchronizing();
     assert!(is_closed(&feed(&mut leader, A, ack(zxid(4, 0))), A, "instead of NEWLEADER's"));
@@ -352,7 +352,7 @@ fn zk4685_an_ack_that_overtakes_new_leaders_is_not_taken_for_it() {
 /// ZOOKEEPER-4394: uncommitted proposals follow NEWLEADER, because Apache's learners before 3.9.3 forget earlier
 /// proposals at NEWLEADER.
 #[test]
-fn zk3104_zk4394_history_goes_before_new_leader_and_live_traffic_behind_it() {
+fn zk3104_zk4394_history_is_sent_before_new_leader_and_live_traffic_after_it() {
     let mut leader = established();
     let first = propose(&mut leader, 1);
     actions(&mut leader);
@@ -368,7 +368,7 @@ fn zk3104_zk4394_history_goes_before_new_leader_and_live_traffic_behind_it() {
         PacketType::NEWLEADER,
         PacketType::PROPOSAL,
     ];
-    assert_eq!(kinds(&caused, B), wanted, "committed in pairs, then what is outstanding");
+    assert_eq!(kinds(&caused, B), wanted, "PROPOSAL and COMMIT pairs, then uncommitted proposals");
     propose(&mut leader, 2);
     leader.durable(first);
     assert_eq!(kinds(&actions(&mut leader), B), [PacketType::PROPOSAL]);
@@ -407,7 +407,7 @@ fn a_proposal_is_committed_when_a_quorum_has_it_and_all_before_it() {
     let mut leader = established();
     let (first, second) = (propose(&mut leader, 1), propose(&mut leader, 2));
     actions(&mut leader);
-    assert_eq!(feed(&mut leader, A, ack(first)), [], "its own log has it not yet");
+    assert_eq!(feed(&mut leader, A, ack(first)), [], "the proposal is not durable on the leader yet");
     leader.durable(second);
     assert_eq!(
         actions(&mut leader),
@@ -424,7 +424,7 @@ fn a_proposal_is_committed_when_a_quorum_has_it_and_all_before_it() {
 }
 
 #[test]
-fn followers_alone_may_be_a_quorum_and_an_ack_covers_what_is_before_it() {
+fn followers_alone_may_be_a_quorum_and_acks_are_cumulative() {
     let mut leader = established();
     join(&mut leader, B, follower_info(3, 4), zxid(4, 7), &history());
     let _ = (propose(&mut leader, 1), propose(&mut leader, 2));
@@ -437,7 +437,7 @@ fn followers_alone_may_be_a_quorum_and_an_ack_covers_what_is_before_it() {
 }
 
 #[test]
-fn observers_and_strangers_are_informed_and_do_not_vote() {
+fn observers_and_non_members_receive_commits_but_do_not_vote() {
     let mut leader = established();
     join(&mut leader, B, info(PacketType::OBSERVERINFO, 4, 4), zxid(4, 7), &history());
     // A follower that is not in the configuration gets proposals; its acks do not count.
@@ -482,12 +482,12 @@ fn zk1277_zk2789_the_leader_steps_down_before_the_counter_overflows() {
     let caused = actions(&mut leader);
     assert!(matches!(caused[..], [LeaderAction::StepDown { .. }]), "{caused:?}");
     leader.propose(NOW, zxid(6, 1), Bytes::new(), true);
-    assert_eq!((actions(&mut leader), leader.timer()), (vec![], None), "nothing follows");
+    assert_eq!((actions(&mut leader), leader.timer()), (vec![], None), "no further actions or timers");
 }
 
 #[test]
 #[should_panic(expected = "does not follow")]
-fn a_proposal_out_of_order_is_our_own_mistake() {
+fn proposing_out_of_order_panics() {
     let mut leader = established();
     propose(&mut leader, 2);
 }
@@ -504,7 +504,7 @@ fn zk3109_waiting_for_an_epoch_is_bounded() {
     let mut leader = Leader::new(options, NOW, Epoch(4), Epoch(4), zxid(4, 7));
     leader.voter_looking(NOW + Duration::from_millis(3000), ServerId(2));
     leader.voter_looking(NOW + Duration::from_millis(3001), ServerId(4));
-    assert_eq!(actions(&mut leader), [], "too early, and one without a vote");
+    assert_eq!(actions(&mut leader), [], "server 2 is too early, and server 4 is an observer");
     leader.voter_looking(NOW + Duration::from_millis(3001), ServerId(2));
     assert!(steps_down(&actions(&mut leader), "started a new election"));
 }
@@ -531,7 +531,7 @@ fn every_wait_for_a_quorum_is_bounded() {
 /// `epoch_patience_ms`, whereas Apache's leader waits for initLimit.
 /// The caller lengthens that timeout for each further attempt.
 #[test]
-fn a_leader_to_whom_nobody_comes_is_impatient() {
+fn a_leader_steps_down_early_if_no_voter_connects() {
     let impatient = |epoch_patience_ms| {
         let options = Options { epoch_patience_ms, ..options() };
         Leader::new(options, NOW, Epoch(4), Epoch(4), zxid(4, 7))
@@ -553,7 +553,7 @@ fn a_leader_to_whom_nobody_comes_is_impatient() {
 }
 
 #[test]
-fn a_learner_that_receives_a_snapshot_is_not_late() {
+fn snapshot_progress_extends_the_learners_deadline() {
     let mut leader = established();
     leader.next_half_tick = None;
     leader.link_opened(NOW, B);
@@ -568,7 +568,7 @@ fn a_learner_that_receives_a_snapshot_is_not_late() {
 }
 
 #[test]
-fn nor_is_the_quorum_that_may_need_it() {
+fn snapshot_progress_of_a_voter_extends_the_quorums_sync_deadline() {
     for (server, moves) in [(2, true), (4, false)] {
         let mut leader = said();
         // A quorum has accepted the epoch, but has not received the history yet.
@@ -589,12 +589,12 @@ fn nor_is_the_quorum_that_may_need_it() {
 /// Simulator seed 17375: a single member has promised a later epoch to another leader, which then failed. That member
 /// cannot join this leader. So this leader steps down after initLimit, and the next one chooses a higher epoch.
 #[test]
-fn a_leader_makes_room_for_a_member_that_has_promised_a_later_epoch() {
+fn a_leader_steps_down_for_a_member_that_has_promised_a_later_epoch() {
     let init = Duration::from_secs(20);
     for (server, kind) in [(3, PacketType::FOLLOWERINFO), (4, PacketType::OBSERVERINFO)] {
         let mut leader = established();
         leader.link_opened(NOW, B);
-        assert_eq!(feed(&mut leader, B, info(kind, server, 7)), [], "it waits: this leader was just elected");
+        assert_eq!(feed(&mut leader, B, info(kind, server, 7)), [], "a new leader does not step down at once");
         assert_eq!(leader.promised_beyond(), Some(Epoch(7)));
         let mut now = NOW;
         while now + Duration::from_secs(5) < NOW + init {
@@ -626,12 +626,12 @@ fn a_leader_makes_room_for_a_member_that_has_promised_a_later_epoch() {
 }
 
 #[test]
-fn no_room_is_made_for_strangers_and_for_promises_out_of_reach() {
+fn a_leader_does_not_step_down_for_a_non_member_or_an_implausible_epoch() {
     let late = NOW + Duration::from_secs(60);
     let mut leader = established();
     leader.link_opened(late, B);
     leader.packet(late, B, follower_info(9, 7), &history());
-    assert_eq!(kinds(&actions(&mut leader), B), [PacketType::LEADERINFO], "it may see for itself");
+    assert_eq!(kinds(&actions(&mut leader), B), [PacketType::LEADERINFO], "a non-member just gets LEADERINFO");
     leader.link_opened(late, C);
     leader.packet(late, C, follower_info(3, EPOCH.0 + Epoch::LEAP_MAX + 1), &history());
     assert!(is_closed(&actions(&mut leader), C, "is its data from another ensemble?"));
@@ -641,7 +641,7 @@ fn no_room_is_made_for_strangers_and_for_promises_out_of_reach() {
 /// A member may raise the epoch only a little, and a non-member not at all. Otherwise any peer that reaches the quorum
 /// port could exhaust the epochs.
 #[test]
-fn a_member_raises_the_epoch_a_little_only_and_a_stranger_not_at_all() {
+fn a_member_raises_the_epoch_by_a_bounded_amount_and_a_non_member_not_at_all() {
     let mut leader = Leader::new(options(), NOW, Epoch(4), Epoch(4), zxid(4, 7));
     let stranger = packet(PacketType::OBSERVERINFO, zxid(70, 0));
     let stranger = QuorumPacket { data: Some(LearnerInfo::to_bytes(ServerId(9), 0, HistoryId::UNKNOWN)), ..stranger };
@@ -724,7 +724,7 @@ fn a_follower_that_does_not_acknowledge_is_closed_after_sync_limit() {
 }
 
 #[test]
-fn requests_touches_and_revalidations_go_up_and_answers_down() {
+fn the_leader_handles_forwarded_requests_touches_and_revalidations() {
     let mut leader = established();
     let identities = vec![Id::new("ip", "127.0.0.1")];
     let request =
@@ -783,11 +783,11 @@ fn a_sync_is_answered_before_a_later_write_is_committed_and_never_before_an_earl
 }
 
 #[test]
-fn a_sync_waits_for_what_was_proposed_and_for_a_quorum_that_still_follows() {
+fn a_sync_waits_for_earlier_proposals_and_for_a_quorum_to_confirm_the_leader() {
     let ping = |zxid| sent(A, packet(PacketType::PING, zxid));
     let done = sent(A, packet(PacketType::SYNC, Zxid::ZERO));
     let mut leader = established();
-    assert_eq!(ask_sync(&mut leader, A), [ping(START)], "who has been replaced must not answer");
+    assert_eq!(ask_sync(&mut leader, A), [ping(START)], "the leader must confirm its quorum first");
     assert_eq!(feed(&mut leader, A, packet(PacketType::PING, START)), std::slice::from_ref(&done));
 
     let first = propose(&mut leader, 1);
@@ -837,7 +837,7 @@ fn open_silent(leader: &mut Leader, first: u32, count: usize) {
 }
 
 #[test]
-fn the_oldest_silent_connection_gives_way_then_the_oldest_stranger_and_never_a_member() {
+fn the_link_limit_evicts_the_oldest_silent_link_then_the_oldest_non_member_never_a_member() {
     let mut leader = established();
     join(&mut leader, B, follower_info(9, 4), zxid(4, 7), &history());
     open_silent(&mut leader, 10, LINKS_MAX - 2);
@@ -856,7 +856,7 @@ fn the_oldest_silent_connection_gives_way_then_the_oldest_stranger_and_never_a_m
 }
 
 #[test]
-fn servers_that_may_join_are_limited() {
+fn the_number_of_joining_servers_is_limited() {
     let mut leader =
         Leader::new(Options { strangers: Strangers::Joining, ..options() }, NOW, Epoch(4), Epoch(4), zxid(4, 7));
     for link in 0..100 {
@@ -864,12 +864,12 @@ fn servers_that_may_join_are_limited() {
         feed(&mut leader, LinkId(link), info(PacketType::OBSERVERINFO, 1000 + i64::from(link), 4));
     }
     assert_eq!(leader.learners().count(), 32);
-    assert!(leader.has_link(LinkId(99)) && !leader.has_link(LinkId(67)), "the newest stay");
+    assert!(leader.has_link(LinkId(99)) && !leader.has_link(LinkId(67)), "the newest links stay open");
 }
 
 /// A proposed configuration can name a member that is missing from this server's configuration file.
 #[test]
-fn a_leader_that_refuses_strangers_knows_the_newest_configuration() {
+fn a_leader_that_refuses_non_members_accepts_members_of_the_proposed_configuration() {
     let proposed = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.5=e:1:2\nversion=400000007";
     let last_seen = Some(Arc::new(Membership::parse_text(proposed).unwrap()));
     let options = Options { strangers: Strangers::Refused, last_seen, ..options() };
@@ -912,7 +912,7 @@ fn a_learner_that_does_not_read_is_closed_before_its_queue_grows_too_long() {
             feed(&mut leader, A, packet(PacketType::PING, next));
             leader.tick(NOW);
             let caused = actions(&mut leader);
-            assert!(!is_closed(&caused, A, ""), "this one answers its pings");
+            assert!(!is_closed(&caused, A, ""), "the learner on link A answers its pings");
             if is_closed(&caused, B, "bytes behind") {
                 break counter;
             }
@@ -922,7 +922,7 @@ fn a_learner_that_does_not_read_is_closed_before_its_queue_grows_too_long() {
 }
 
 #[test]
-fn who_left_does_not_establish_the_leader() {
+fn the_ack_of_a_disconnected_follower_does_not_establish_the_leader() {
     let mut leader = synchronizing();
     feed(&mut leader, A, ack(START));
     leader.link_closed(A);
@@ -936,7 +936,7 @@ mod catch_up;
 mod reconfig;
 
 #[test]
-fn the_lease_counts_from_when_the_pings_were_sent_that_a_quorum_answered() {
+fn the_lease_starts_at_the_send_time_of_pings_that_a_quorum_answered() {
     let (tick, lease) = (Duration::from_secs(2), Duration::from_secs(3));
     let mut leader = established();
     assert_eq!(leader.serves_until(), NOW + lease);
@@ -977,7 +977,7 @@ fn a_steady_stream_of_old_packets_does_not_renew_the_lease() {
 /// A leader that was just confirmed by a quorum answers a lease request at once, because the learner's clients are
 /// waiting.
 #[test]
-fn a_learner_that_asks_whether_it_is_up_to_date_waits_for_nothing_but_the_lease() {
+fn a_learners_lease_request_waits_only_for_the_leaders_lease() {
     let question = || {
         let data = crate::wire::quorum::revalidate_to_bytes(SessionId::NONE, 0);
         QuorumPacket::with_data(PacketType::REVALIDATE, Zxid(-1), data)
@@ -1009,7 +1009,7 @@ fn a_learner_that_asks_whether_it_is_up_to_date_waits_for_nothing_but_the_lease(
 /// learner keeps reporting that session, the next ping repeats the notice. If the client returns to that learner first,
 /// the pending notice is dropped.
 #[test]
-fn a_learner_is_told_which_sessions_have_left_it() {
+fn a_learner_is_notified_of_sessions_that_moved_away() {
     let mut leader = established();
     let (one, two) = (SessionId(1), SessionId(2));
     let ping = |sessions: &[SessionId]| {
@@ -1041,7 +1041,7 @@ fn greets(leader: &mut Leader, link: LinkId, greeting: QuorumPacket) -> Vec<Pack
 }
 
 #[test]
-fn a_key_is_used_when_every_member_has_come_and_can_use_it() {
+fn the_session_key_is_used_once_every_member_has_connected_and_supports_it() {
     let (follower, observer) = (PacketType::FOLLOWERINFO, PacketType::OBSERVERINFO);
     let mut leader = new();
     greets(&mut leader, A, keyed_info(follower, 2, KeyUse::Unused));
@@ -1052,24 +1052,24 @@ fn a_key_is_used_when_every_member_has_come_and_can_use_it() {
     leader.key_proposed(KeyPlan::Use);
     assert_eq!(leader.plan_key(NOW, KeyUse::InUse, true), None);
     greets(&mut leader, LinkId(5), keyed_info(follower, 3, KeyUse::Unused));
-    assert_eq!(leader.plan_key(NOW, KeyUse::InUse, true), Some(KeyPlan::Use), "it may never have heard of the key");
+    assert_eq!(leader.plan_key(NOW, KeyUse::InUse, true), Some(KeyPlan::Use), "server 3 may lack the key");
     leader.key_proposed(KeyPlan::Use);
 
     greets(&mut leader, LinkId(6), info(observer, 9, 4));
-    assert_eq!(leader.plan_key(NOW, KeyUse::InUse, true), Some(KeyPlan::Withdraw), "strangers serve clients, too");
+    assert_eq!(leader.plan_key(NOW, KeyUse::InUse, true), Some(KeyPlan::Withdraw), "non-members have clients");
     leader.key_proposed(KeyPlan::Withdraw);
     assert_eq!(leader.plan_key(NOW, KeyUse::Unused, false), None);
     leader.link_closed(LinkId(6));
-    assert_eq!(leader.plan_key(NOW, KeyUse::Unused, false), None, "it may only be restarting");
+    assert_eq!(leader.plan_key(NOW, KeyUse::Unused, false), None, "the non-member may be restarting");
     let later = NOW + options().init_timeout();
     assert_eq!(leader.plan_key(later, KeyUse::Unused, false), Some(KeyPlan::Use));
-    assert_eq!(leader.plan_key(later, KeyUse::Unable, true), Some(KeyPlan::Withdraw), "this server was set up so");
+    assert_eq!(leader.plan_key(later, KeyUse::Unable, true), Some(KeyPlan::Withdraw), "the leader has keys off");
 }
 
 /// If an untrusted stranger could make the leader withdraw the key, any peer that reaches the port could close all
 /// client connections with one packet.
 #[test]
-fn strangers_do_not_withdraw_the_key_unless_they_are_trusted() {
+fn only_trusted_non_members_make_the_leader_withdraw_the_session_key() {
     for (strangers, plan) in [(Strangers::Joining, None), (Strangers::Accepted, Some(KeyPlan::Withdraw))] {
         let mut leader = established();
         leader.options.strangers = strangers;
@@ -1078,13 +1078,13 @@ fn strangers_do_not_withdraw_the_key_unless_they_are_trusted() {
         greets(&mut leader, B, keyed_info(PacketType::FOLLOWERINFO, 3, KeyUse::InUse));
         greets(&mut leader, A, keyed_info(PacketType::FOLLOWERINFO, 2, KeyUse::InUse));
         let told = greets(&mut leader, C, follower_info(99, 4));
-        assert_eq!(told.is_empty(), strangers == Strangers::Accepted, "who is trusted waits");
+        assert_eq!(told.is_empty(), strangers == Strangers::Accepted, "a trusted non-member must wait");
         assert_eq!(leader.plan_key(NOW, KeyUse::InUse, true), plan, "{strangers:?}");
     }
 }
 
 #[test]
-fn who_waits_does_not_displace_who_came_later() {
+fn a_waiting_link_does_not_displace_a_newer_link_of_the_same_server() {
     let mut leader = established();
     leader.set_key_in_use(NOW, true);
     assert_eq!(greets(&mut leader, B, follower_info(3, 4)), []);
@@ -1102,7 +1102,7 @@ fn who_waits_does_not_displace_who_came_later() {
 }
 
 #[test]
-fn a_server_that_cannot_use_the_key_waits_until_clients_can_do_with_it() {
+fn a_server_without_key_support_waits_for_key_withdrawal_and_client_reconnects() {
     let mut leader = established();
     leader.set_key_in_use(NOW, true);
     assert_eq!(greets(&mut leader, B, follower_info(3, 4)), []);
@@ -1117,7 +1117,7 @@ fn a_server_that_cannot_use_the_key_waits_until_clients_can_do_with_it() {
 }
 
 #[test]
-fn an_election_that_needs_such_a_server_waits_only_a_tick_for_others() {
+fn a_leader_that_needs_a_server_without_key_support_waits_only_a_tick_for_others() {
     for needs_it in [true, false] {
         let mut leader = new();
         leader.set_key_in_use(NOW, true);
@@ -1131,6 +1131,6 @@ fn an_election_that_needs_such_a_server_waits_only_a_tick_for_others() {
         assert!(leader.timer().is_some_and(|at| at <= tick) == needs_it);
         leader.tick(tick);
         let has_epoch = actions(&mut leader).iter().any(|action| matches!(action, LeaderAction::SaveEpochs { .. }));
-        assert_eq!(has_epoch, needs_it, "with the other one there was an epoch before");
+        assert_eq!(has_epoch, needs_it, "with server 3, the epoch was chosen earlier");
     }
 }

@@ -141,7 +141,7 @@ impl Learner {
     /// Sends one ACK per durable proposal, because Apache's leader counts ACKs per proposal.
     pub(super) fn acknowledge(&mut self) {
         while self.unacknowledged.front().is_some_and(|zxid| *zxid <= self.durable) {
-            let zxid = self.unacknowledged.pop_front().expect("it has a first one");
+            let zxid = self.unacknowledged.pop_front().expect("the queue is not empty");
             self.send(QuorumPacket::new(PacketType::ACK, zxid));
         }
     }

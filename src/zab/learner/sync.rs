@@ -252,7 +252,7 @@ impl Learner {
             if is_behind_new_leader && configuration_of(record).is_some() {
                 return;
             }
-            let (zxid, record) = self.unlogged.pop_front().expect("it has a front");
+            let (zxid, record) = self.unlogged.pop_front().expect("the queue is not empty");
             self.committed_count -= 1;
             self.waiting_bytes -= record.len();
             if is_behind_new_leader {

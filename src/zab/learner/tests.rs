@@ -91,7 +91,7 @@ fn in_diff(observer: bool) -> Learner {
     assert_eq!(
         feed(&mut learner, [packet(PacketType::DIFF, zxid(4, 9))]),
         [LearnerAction::Commit(zxid(4, 7))],
-        "what the log holds is the leader's"
+        "DIFF commits the learner's existing log"
     );
     learner
 }
@@ -115,7 +115,7 @@ fn following(observer: bool) -> Learner {
 }
 
 #[test]
-fn registration_says_who_and_which_epoch() {
+fn registration_carries_the_server_id_and_accepted_epoch() {
     for (observer, kind) in [(false, PacketType::FOLLOWERINFO), (true, PacketType::OBSERVERINFO)] {
         let mut learner = Learner::new(options(), NOW, observer, ServerId(1), Epoch(4), Epoch(3), zxid(3, 9));
         learner.connected(NOW);
@@ -197,10 +197,10 @@ fn zk4646_zk3911_zk3023_new_leader_is_acknowledged_after_the_history_is_durable(
     assert_eq!(
         feed(&mut learner, records),
         [append(zxid(4, 8)), commits(8), append(zxid(4, 9)), commits(9)],
-        "queued to the log is not durable"
+        "appended records are not durable yet"
     );
     learner.durable(NOW, zxid(4, 8));
-    assert_eq!(actions(&mut learner), [], "half of it is not enough");
+    assert_eq!(actions(&mut learner), [], "only one of two records is durable");
     learner.durable(NOW, zxid(4, 9));
     assert_eq!(actions(&mut learner), [SAVE_CURRENT]);
     learner.epochs_saved(NOW, EPOCH, EPOCH);
@@ -218,7 +218,7 @@ fn zk4643_zk4785_zk1282_current_epoch_is_saved_after_the_history_and_before_the_
     learner.durable(NOW, zxid(4, 8));
     assert_eq!(actions(&mut learner), [SAVE_CURRENT]);
     learner.epochs_saved(NOW, EPOCH, Epoch(4));
-    assert_eq!(actions(&mut learner), [], "what was saved is not yet the new epoch");
+    assert_eq!(actions(&mut learner), [], "the saved currentEpoch is still the old one");
     learner.epochs_saved(NOW, EPOCH, EPOCH);
     assert_eq!(actions(&mut learner), [ack(START)]);
 }
@@ -241,7 +241,7 @@ fn zk4685_no_proposal_is_acknowledged_before_new_leader() {
 fn zk4394_uncommitted_proposals_wait_and_commits_between_new_leader_and_up_to_date_find_them() {
     let mut learner = in_diff(false);
     let caused = feed(&mut learner, [proposal(zxid(5, 1)), proposal(zxid(5, 2)), new_leader()]);
-    assert_eq!(caused, [SAVE_CURRENT], "nothing that is not committed goes to the log");
+    assert_eq!(caused, [SAVE_CURRENT], "uncommitted proposals are not logged yet");
     learner.epochs_saved(NOW, EPOCH, EPOCH);
     actions(&mut learner);
     assert_eq!(
@@ -260,7 +260,7 @@ fn zk4394_uncommitted_proposals_wait_and_commits_between_new_leader_and_up_to_da
 /// All writes made during a snapshot's transfer and installation can arrive between NEWLEADER and UPTODATE. There is no
 /// limit on their total size, so the learner must log them instead of keeping them in memory.
 #[test]
-fn what_comes_before_up_to_date_goes_to_the_log_and_is_acknowledged_behind_it() {
+fn commits_before_up_to_date_are_logged_at_once_and_acknowledged_after_it() {
     let mut learner = in_diff(false);
     feed(&mut learner, [new_leader()]);
     learner.epochs_saved(NOW, EPOCH, EPOCH);
@@ -270,7 +270,7 @@ fn what_comes_before_up_to_date_goes_to_the_log_and_is_acknowledged_behind_it() 
         learner.packet(NOW, QuorumPacket::with_data(PacketType::PROPOSAL, zxid(5, counter), data));
         assert_eq!(feed(&mut learner, [commit(zxid(5, counter))]).len(), 2, "appended and committed");
         learner.durable(NOW, zxid(5, counter));
-        assert_eq!(actions(&mut learner), [], "Apache's leader expects its ACKs behind UPTODATE");
+        assert_eq!(actions(&mut learner), [], "Apache's leader expects these ACKs after UPTODATE");
     }
     let told = feed(&mut learner, [up_to_date()]);
     let acks = (1..=9).map(|counter| ack(zxid(5, counter)));
@@ -279,7 +279,7 @@ fn what_comes_before_up_to_date_goes_to_the_log_and_is_acknowledged_behind_it() 
 }
 
 #[test]
-fn packets_wait_while_the_disk_works() {
+fn packets_are_queued_during_disk_writes() {
     let mut learner = in_diff(false);
     feed(&mut learner, [proposal(zxid(4, 8)), commit(zxid(4, 8)), new_leader()]);
     assert_eq!(feed(&mut learner, [proposal(zxid(5, 1)), commit(zxid(5, 1)), proposal(zxid(5, 2))]), []);
@@ -341,14 +341,14 @@ fn a_commit_out_of_order_is_refused() {
 
     let mut learner = following(false);
     let caused = feed(&mut learner, [proposal(zxid(5, 1)), commit(zxid(5, 1)), commit(zxid(5, 1))]);
-    assert_eq!(caused, [append(zxid(5, 1)), LearnerAction::Commit(zxid(5, 1))], "told twice");
+    assert_eq!(caused, [append(zxid(5, 1)), LearnerAction::Commit(zxid(5, 1))], "a duplicate COMMIT is ignored");
 
     let mut learner = in_diff(false);
     assert!(is_abandoned(&feed(&mut learner, [proposal(zxid(4, 8)), commit(zxid(4, 9))]), "COMMIT of 0x400000009"));
 }
 
 #[test]
-fn a_record_has_to_be_of_the_packets_zxid() {
+fn a_record_must_match_the_packets_zxid() {
     let mut learner = in_diff(false);
     let lie = QuorumPacket::with_data(PacketType::PROPOSAL, zxid(4, 8), record((zxid(4, 9), 1)));
     assert!(is_abandoned(&feed(&mut learner, [lie]), "contains transaction"));
@@ -362,8 +362,8 @@ fn zk5094_a_truncation_is_durable_before_anything_follows() {
     let cut = LearnerAction::Truncate { to: zxid(4, 5) };
     assert_eq!(feed(&mut learner, [packet(PacketType::TRUNC, zxid(4, 5))]), [cut]);
     let more = [proposal(zxid(5, 1)), commit(zxid(5, 1)), new_leader()];
-    assert_eq!(feed(&mut learner, more), [], "it waits for the disk");
-    assert_eq!(learner.timer(), None, "it is not the leader who is slow");
+    assert_eq!(feed(&mut learner, more), [], "the truncation is not durable yet");
+    assert_eq!(learner.timer(), None, "the leader must not time out during local disk I/O");
     learner.truncated(NOW, zxid(4, 5));
     let expected = [LearnerAction::Commit(zxid(4, 5)), append(zxid(5, 1)), LearnerAction::Commit(zxid(5, 1))];
     assert_eq!(actions(&mut learner), expected);
@@ -402,7 +402,7 @@ fn a_leader_that_may_have_lost_its_data_has_to_send_a_snapshot() {
 }
 
 #[test]
-fn zk1154_zk3701_a_truncation_that_missed_its_place_is_no_base() {
+fn zk1154_zk3701_a_truncation_that_ends_at_the_wrong_zxid_forces_a_snapshot() {
     for last in [zxid(4, 4), zxid(4, 6), zxid(4, 7)] {
         let mut learner = registered(false);
         feed(&mut learner, [packet(PacketType::TRUNC, zxid(4, 5))]);
@@ -421,7 +421,7 @@ fn zk1154_zk3701_a_truncation_that_missed_its_place_is_no_base() {
 }
 
 #[test]
-fn zk3642_zk2872_a_snapshot_is_installed_before_anything_follows_and_a_part_of_one_never() {
+fn zk3642_zk2872_a_snapshot_is_installed_before_later_records_and_only_if_complete() {
     let mut learner = registered(false);
     let caused = feed(&mut learner, [packet(PacketType::SNAP, zxid(4, 20))]);
     assert_eq!(caused, [LearnerAction::ReceiveSnapshot { zxid: zxid(4, 20) }]);
@@ -443,7 +443,7 @@ fn zk3642_zk2872_a_snapshot_is_installed_before_anything_follows_and_a_part_of_o
 }
 
 #[test]
-fn signs_of_life_go_to_a_leader_that_accepts_them_while_the_disk_works() {
+fn progress_pings_are_sent_during_installation_if_the_leader_supports_them() {
     let half_tick = Duration::from_secs(1);
     for accepts in [true, false] {
         let mut learner = Learner::new(options(), NOW, false, ServerId(1), EPOCH, Epoch(4), zxid(4, 7));
@@ -475,13 +475,13 @@ fn signs_of_life_go_to_a_leader_that_accepts_them_while_the_disk_works() {
 
 #[test]
 #[should_panic(expected = "within a snapshot")]
-fn a_snapshots_bytes_are_not_packets() {
+fn reading_a_packet_during_a_snapshot_transfer_panics() {
     let mut learner = registered(false);
     feed(&mut learner, [packet(PacketType::SNAP, zxid(4, 20)), new_leader()]);
 }
 
 #[test]
-fn new_leader_has_to_be_of_this_epoch_and_brings_the_configuration() {
+fn new_leader_must_match_the_epoch_and_carries_the_configuration() {
     let mut learner = in_diff(false);
     let caused = feed(&mut learner, [packet(PacketType::NEWLEADER, zxid(6, 0))]);
     assert!(is_abandoned(&caused, "NEWLEADER of 0x600000000"));
@@ -514,7 +514,7 @@ fn up_to_date_activates_the_leaders_configuration_unless_its_term_proposed_it() 
 }
 
 #[test]
-fn a_learner_that_comes_back_to_its_leader_saves_nothing_anew() {
+fn a_learner_that_rejoins_its_leader_does_not_save_its_epochs_again() {
     let mut learner = Learner::new(options(), NOW, false, ServerId(1), EPOCH, EPOCH, zxid(5, 3));
     learner.connected(NOW);
     feed(&mut learner, [leader_info(START), packet(PacketType::DIFF, zxid(5, 3))]);
@@ -522,7 +522,7 @@ fn a_learner_that_comes_back_to_its_leader_saves_nothing_anew() {
 }
 
 #[test]
-fn records_prove_their_epoch() {
+fn ack_epoch_reports_the_last_records_epoch_if_current_epoch_is_older() {
     // The server stopped after records of epoch 5 became durable, but before it saved currentEpoch.
     let mut learner = Learner::new(options(), NOW, false, ServerId(1), EPOCH, Epoch(3), zxid(5, 2));
     learner.connected(NOW);
@@ -534,7 +534,7 @@ fn records_prove_their_epoch() {
 }
 
 #[test]
-fn an_observer_takes_informs_and_acknowledges_no_proposal() {
+fn an_observer_logs_informs_and_acknowledges_no_proposal() {
     let mut learner = in_diff(true);
     // An older leader may also send uncommitted proposals. The observer logs only the records that come in an INFORM.
     let caused = feed(
@@ -574,7 +574,7 @@ fn pings_are_answered_with_the_touched_sessions_in_order() {
 #[test]
 fn syncs_requests_and_revalidations() {
     let mut learner = following(false);
-    assert_eq!(feed(&mut learner, [packet(PacketType::SYNC, Zxid::ZERO)]), [], "nobody asked");
+    assert_eq!(feed(&mut learner, [packet(PacketType::SYNC, Zxid::ZERO)]), [], "no sync was requested");
     learner.request(SessionId(9), 4, OpCode::SYNC, Bytes::from_static(b"/"), Vec::new());
     learner.revalidate(SessionId(9), 4000, None);
     let sent = actions(&mut learner);
@@ -591,7 +591,7 @@ fn syncs_requests_and_revalidations() {
 }
 
 #[test]
-fn a_silent_leader_is_left_after_init_limit_and_later_after_sync_limit() {
+fn a_silent_leader_times_out_after_init_limit_or_after_sync_limit_once_following() {
     let (init, sync) = (Duration::from_secs(20), Duration::from_secs(10));
     let mut learner = registered(false);
     assert_eq!(learner.timer(), Some(NOW + init));
@@ -610,11 +610,11 @@ fn a_silent_leader_is_left_after_init_limit_and_later_after_sync_limit() {
     learner.tick(NOW + sync + sync);
     assert!(is_abandoned(&actions(&mut learner), "silent too long"));
     learner.packet(NOW, packet(PacketType::PING, zxid(5, 0)));
-    assert_eq!((actions(&mut learner), learner.timer()), (vec![], None), "nothing follows");
+    assert_eq!((actions(&mut learner), learner.timer()), (vec![], None), "no further actions or timers");
 }
 
 #[test]
-fn packets_out_of_turn_are_refused() {
+fn packets_in_the_wrong_phase_are_refused() {
     for kind in [PacketType::SNAP, PacketType::DIFF, PacketType::TRUNC, PacketType::NEWLEADER] {
         let mut learner = following(false);
         assert!(is_abandoned(&feed(&mut learner, [packet(kind, START)]), "while following"), "{kind:?}");
@@ -628,11 +628,11 @@ fn packets_out_of_turn_are_refused() {
     feed(&mut learner, [proposal(zxid(4, 8)), commit(zxid(4, 8)), new_leader()]);
     assert!(is_abandoned(&feed(&mut learner, [packet(PacketType::SNAP, START)]), "unexpected packet SNAP"));
     let mut learner = following(false);
-    assert_eq!(feed(&mut learner, [packet(PacketType(77), START)]), [], "unknown ones are ignored, as by Apache's");
+    assert_eq!(feed(&mut learner, [packet(PacketType(77), START)]), [], "unknown packet types are ignored");
 }
 
 #[test]
-fn what_waits_is_bounded() {
+fn queued_packets_and_proposals_are_bounded() {
     for is_disk_at_work in [true, false] {
         let mut learner = in_diff(false);
         feed(&mut learner, [proposal(zxid(4, 8)), commit(zxid(4, 8))]);
@@ -642,7 +642,7 @@ fn what_waits_is_bounded() {
         for counter in 1..=4 {
             let data = long_record(zxid(5, counter), WAITING_BYTES_MAX / 3 - 1000);
             learner.packet(NOW, QuorumPacket::with_data(PacketType::PROPOSAL, zxid(5, counter), data));
-            assert!(learner.is_full() == is_disk_at_work || counter == 4, "a pause would keep away what they wait for");
+            assert!(learner.is_full() == is_disk_at_work || counter == 4, "back-pressure would block COMMITs");
         }
         assert!(is_abandoned(&actions(&mut learner), "bytes wait"));
     }
@@ -674,7 +674,7 @@ fn a_record_that_cannot_be_read_is_not_logged() {
 /// An accepted epoch is permanent. Accepting the highest one would keep this server from ever following or leading
 /// again.
 #[test]
-fn an_epoch_that_has_no_next_is_refused() {
+fn an_epoch_above_the_maximum_is_refused() {
     for (epoch, is_good) in [(crate::zab::EPOCH_MAX, true), (Epoch(crate::zab::EPOCH_MAX.0 + 1), false)] {
         let options = Options { reported_epoch: crate::zab::EPOCH_MAX, ..options() };
         let mut learner = Learner::new(options, NOW, false, ServerId(1), Epoch(4), Epoch(4), zxid(4, 7));
@@ -690,7 +690,7 @@ fn an_epoch_that_has_no_next_is_refused() {
 /// A learner accepts only a small epoch increase if no other server confirms the leader's epoch. Otherwise any peer at
 /// the leader's address could exhaust the epochs of all members.
 #[test]
-fn one_leader_alone_raises_the_epoch_a_little_only() {
+fn a_large_epoch_increase_is_refused_unless_a_quorum_reports_it() {
     let follows = |accepted: u32, reported_epoch: u32, epoch: u32| {
         let options = Options { reported_epoch: Epoch(reported_epoch), ..options() };
         let accepted = Epoch(accepted);
@@ -722,9 +722,9 @@ fn a_configuration_that_no_leader_can_replace_is_refused() {
 #[test]
 fn a_proposal_of_another_epoch_than_the_leaders_is_refused() {
     let mut learner = following(false);
-    assert!(is_abandoned(&feed(&mut learner, [proposal(zxid(4, 8))]), "epoch"), "an earlier leader's");
+    assert!(is_abandoned(&feed(&mut learner, [proposal(zxid(4, 8))]), "epoch"), "proposal of an earlier epoch");
     let mut learner = following(false);
-    assert!(is_abandoned(&feed(&mut learner, [proposal(zxid(6, 1))]), "epoch"), "a later leader's");
+    assert!(is_abandoned(&feed(&mut learner, [proposal(zxid(6, 1))]), "epoch"), "proposal of a later epoch");
     let mut learner = following(true);
     assert!(is_abandoned(&feed(&mut learner, [with_record(PacketType::INFORM, zxid(6, 1))]), "epoch"));
     let mut learner = in_diff(false);
@@ -745,11 +745,11 @@ fn answer() -> QuorumPacket {
 }
 
 #[test]
-fn the_lease_starts_when_the_answered_question_was_sent() {
+fn the_lease_starts_when_the_answered_request_was_sent() {
     let (tick, lease) = (Duration::from_secs(2), Duration::from_secs(3));
     let mut learner = following(true);
     learner.packet(NOW, answer());
-    assert!(learner.serves_until() < NOW, "it has not asked yet");
+    assert!(learner.serves_until() < NOW, "the learner has not requested a lease yet");
     learner.renew_lease(NOW);
     learner.renew_lease(NOW);
     assert_eq!(actions(&mut learner), [question()]);

@@ -17,7 +17,7 @@ impl Cluster {
         let log = self.nodes[&id].log.clone();
         assert!(
             log.starts_with(&self.canonical[..needed]),
-            "server {} leads without what was committed: {:?} after {:?}",
+            "leader {} lacks committed records: its log ends at {:?}, last commit {:?}",
             id.0,
             log.last(),
             self.canonical.last()
@@ -50,7 +50,7 @@ impl Cluster {
         let begin = tree.len().saturating_sub(8);
         assert!(
             tree.len() <= self.canonical.len() && tree[begin..] == self.canonical[begin..tree.len()],
-            "server {} shows what is not committed: {:?} beyond {:?}",
+            "server {} exposes uncommitted records: {:?} beyond {:?}",
             id.0,
             tree.last(),
             self.canonical.last()
@@ -66,7 +66,7 @@ impl Cluster {
         let holders: BTreeSet<_> = self.nodes.iter().filter(|(_, node)| holds(node)).map(|(id, _)| *id).collect();
         assert!(
             self.membership.contains_quorum(holders.iter().copied()),
-            "only {holders:?} hold what is committed up to {:?}",
+            "only {holders:?} hold the committed records up to {:?}",
             self.canonical.last()
         );
     }

@@ -64,7 +64,7 @@ impl Disk {
     fn carry_out(&mut self, op: &DiskOp, fault: Fault) {
         match op {
             DiskOp::Append(txn) => {
-                assert!(follows(self.last(), txn.0), "the log of the disk has a hole: {} {}", self.last(), txn.0);
+                assert!(follows(self.last(), txn.0), "the log on disk has a gap: {} {}", self.last(), txn.0);
                 self.log.push(*txn);
             }
             DiskOp::Epochs(accepted, current) => {
@@ -371,7 +371,7 @@ impl Cluster {
                         broken = learner.phase() == LearnerPhase::ReceivingSnapshot;
                         learner.closed();
                     }
-                    Message::Open | Message::Sent => unreachable!("only a leader is called"),
+                    Message::Open | Message::Sent => unreachable!("only a leader accepts connections"),
                 },
                 _ => return if is_end { self.sweep() } else { self.hang_up(id, false) },
             }
@@ -593,7 +593,7 @@ impl Cluster {
         match leading[..] {
             [] if looking.len() == self.nodes.len() => {
                 let voters = looking.iter().copied().filter(|id| !self.nodes[id].observer);
-                let best = voters.max_by_key(|id| self.summary(*id)).expect("somebody votes");
+                let best = voters.max_by_key(|id| self.summary(*id)).expect("at least one server votes");
                 self.lead(best);
             }
             [leader] => {
@@ -765,7 +765,7 @@ impl Cluster {
             LeaderAction::SendSnapshot { link, zxid } => {
                 let node = &self.nodes[&id];
                 let Role::Leading(_, history) = &node.role else { unreachable!() };
-                assert_eq!(zxid, history.last_processed(), "a snapshot is of what the tree holds");
+                assert_eq!(zxid, history.last_processed(), "a snapshot must match the tree's last zxid");
                 let tree = &node.log[..node.applied];
                 if let Some(wire) = self.wires.get_mut(&link).filter(|wire| !wire.cut) {
                     let (start, end) = tree.split_at(tree.len() / 2);
@@ -775,7 +775,7 @@ impl Cluster {
             }
             LeaderAction::SendLog { link, after, through } => {
                 let node = &self.nodes[&id];
-                assert!(node.disk.log.iter().any(|txn| txn.0 == through), "only what is durable can be read");
+                assert!(node.disk.log.iter().any(|txn| txn.0 == through), "only durable records can be read");
                 let txns = node.disk.log.iter().filter(|txn| txn.0 > after && txn.0 <= through).copied();
                 if let Some(wire) = self.wires.get_mut(&link).filter(|wire| !wire.cut) {
                     self.marks.logs += 1;
@@ -820,8 +820,8 @@ impl Cluster {
             LeaderAction::Request { .. } => self.propose(id),
             LeaderAction::Revalidate { .. } | LeaderAction::Touch { .. } => {}
             LeaderAction::SyncDone => self.check_sync(id),
-            LeaderAction::Saved => panic!("nobody reconfigures"),
-            LeaderAction::Activate { designated, .. } => assert_eq!(designated, id, "nobody reconfigures"),
+            LeaderAction::Saved => panic!("unexpected reconfiguration"),
+            LeaderAction::Activate { designated, .. } => assert_eq!(designated, id, "unexpected reconfiguration"),
             LeaderAction::StepDown { .. } => self.end_term(id),
         }
     }
@@ -871,7 +871,7 @@ impl Cluster {
             LearnerAction::ConfigurationSeen { text, is_awaited } => {
                 let text = std::str::from_utf8(&text).expect("a text");
                 let seen = Membership::parse_text(text).expect("a configuration");
-                assert!(is_awaited && seen.version == Zxid::new(learner.epoch(), 0).0, "nobody reconfigures: {text}");
+                assert!(is_awaited && seen.version == Zxid::new(learner.epoch(), 0).0, "unexpected reconfig: {text}");
                 learner.configuration_saved(now);
             }
             LearnerAction::ConfigurationActivated { text, designated } => {

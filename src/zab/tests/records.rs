@@ -24,7 +24,7 @@ pub(in crate::zab) fn record((zxid, number): Txn) -> Bytes {
 
 /// Decodes the transaction from a record.
 pub(super) fn txn(record: &Bytes) -> Txn {
-    let header = TxnHeader::decode(&mut Reader::new(record)).expect("a record of ours");
+    let header = TxnHeader::decode(&mut Reader::new(record)).expect("a valid test record");
     (header.zxid, header.time.0)
 }
 
@@ -37,5 +37,5 @@ pub(super) fn through_wire(packet: &QuorumPacket) -> QuorumPacket {
     reader.push(start);
     assert_eq!(reader.next_packet(), Ok(None));
     reader.push(end);
-    reader.next_packet().expect("a packet of ours").expect("all of its bytes are there")
+    reader.next_packet().expect("a valid test packet").expect("the packet is complete")
 }

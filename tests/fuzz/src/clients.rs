@@ -51,7 +51,7 @@ pub const CUT: u8 = 14 << 2;
 /// The code of an input step that drops the connection.
 pub const LOST: u8 = 15 << 2;
 
-/// What `super:super` hashes to.
+/// The digest of `super:super`.
 const SUPER_DIGEST: &str = "super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
 const NOW: WallTime = WallTime(1_700_000_000_000);
 const CONNECTIONS: usize = 4;
@@ -174,7 +174,7 @@ impl World {
         let owner = Owner(self.connections[slot].owner);
         let (now, mono) = (self.now(), self.mono());
         let created = self.pipeline.create_session(now, mono, timeout_ms, owner, &mut sink);
-        assert!(reply.is_empty() && changes.is_empty(), "a session is opened in silence");
+        assert!(reply.is_empty() && changes.is_empty(), "opening a session causes no reply or change");
         assert!(check_password(created.session, &created.password));
         self.replay(&log);
         assert_eq!(created.zxid, self.last);
@@ -201,7 +201,7 @@ impl World {
             }
         }
         for path in self.pipeline.container_candidates(self.now()) {
-            // Deleting one container never saves another from deletion, so every delete here must succeed.
+            // Deleting one container never disqualifies another candidate, so every delete here must succeed.
             let done = self.write_of_our_own(|pipeline, now, sink| pipeline.delete_container(now, &path, sink));
             assert_eq!(done.err, ErrorCode::OK, "{path} was a candidate a moment ago");
         }
@@ -249,7 +249,7 @@ impl World {
             let ConnectRequest { session, password, timeout_ms, .. } = request;
             match self.pipeline.reopen_session(mono, session, password, timeout_ms, owner) {
                 Reopened::Ok { timeout_ms, previous_owner } => {
-                    assert!(check_password(session, password), "a session for the wrong password");
+                    assert!(check_password(session, password), "a session was resumed with a wrong password");
                     let previous =
                         (0..CONNECTIONS).find(|&at| previous_owner == Some(Owner(self.connections[at].owner)));
                     // Sometimes keep the old connection open, so that its requests find the session moved.
@@ -333,13 +333,13 @@ impl World {
         if done.logged {
             self.replay(&log);
         }
-        assert_eq!((done.zxid, self.pipeline.zxid()), (self.last, self.last), "one zxid a record");
+        assert_eq!((done.zxid, self.pipeline.zxid()), (self.last, self.last), "one zxid per record");
         let view = self.pipeline.view();
         if changes.is_empty() && header.op != OpCode::SET_ACL {
-            assert_eq!((view.digest(), view.node_count()), before, "{} changed the tree and told nobody", header.op);
+            assert_eq!((view.digest(), view.node_count()), before, "{} changed the tree silently", header.op);
         }
         if !changes.is_empty() {
-            assert!(done.logged && done.err == ErrorCode::OK, "what is refused changes nothing");
+            assert!(done.logged && done.err == ErrorCode::OK, "a rejected request changes nothing");
         }
         if reply.is_empty() {
             assert!(done.close, "only a moved session is not answered");
@@ -359,9 +359,9 @@ impl World {
             let mut heard = Vec::new();
             pipeline::fire(&mut self.watches, change, |watcher| heard.push(watcher));
             for (at, watcher) in heard.iter().enumerate() {
-                assert!(!heard[..at].contains(watcher), "{watcher:?} hears twice of one change");
+                assert!(!heard[..at].contains(watcher), "{watcher:?} is notified twice of one change");
                 let connection = &self.connections[watcher.0 as usize];
-                assert!(connection.session.is_some(), "a watch of nobody's");
+                assert!(connection.session.is_some(), "a watch fired without a session");
                 if !pipeline::may_hear(change, &connection.identities, &self.pipeline.options().auth) {
                     continue;
                 }
@@ -379,11 +379,11 @@ impl World {
         assert_eq!(record.header.zxid.0, self.last.0 + 1, "zxids are contiguous");
         let mut again = Vec::new();
         record.encode(&mut again);
-        assert_eq!(again, bytes, "a record is all that is logged");
+        assert_eq!(again, bytes, "the record re-encodes to the logged bytes");
         self.replica.apply(&record.header, &record.txn, &mut Vec::new());
         match record.digest {
             Some(digest) => assert_eq!(digest.tree, self.replica.view().digest(), "replay of {record:?}"),
-            None => assert!(matches!(record.txn, Txn::Error { .. }), "only a refusal has no digest: {record:?}"),
+            None => assert!(matches!(record.txn, Txn::Error { .. }), "only error records lack a digest: {record:?}"),
         }
         assert_eq!(self.replica.view().digest(), self.pipeline.view().digest());
         match record.txn {
@@ -438,7 +438,7 @@ impl World {
                 check_body(op, &mut reader).unwrap_or_else(|error| panic!("the answer of {op}: {error}"));
                 self.tally.done += u64::from(op != OpCode::PING);
             } else {
-                assert!(header.err.name().is_some(), "{} is no error", header.err);
+                assert!(header.err.name().is_some(), "{} is not a known error code", header.err);
                 // If a multiRead cannot be decoded to its end, the error reply keeps the earlier results, as in Apache.
                 let is_midway = op == OpCode::MULTI_READ && header.err == ErrorCode::MARSHALLING_ERROR;
                 if is_midway && !reader.is_empty() {

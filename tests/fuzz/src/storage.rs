@@ -52,7 +52,7 @@ pub fn log(bytes: &[u8]) -> u64 {
         while let Ok(Some(segment)) = replay.next_segment(&mut disk) {
             for record in segment.records() {
                 assert!(last < Some(record.zxid), "{} follows {last:?}", record.zxid);
-                let sequence = segment_sequence(&segment.name).expect("a segment is named so");
+                let sequence = segment_sequence(&segment.name).expect("a valid segment name");
                 assert!(records.contains(&(sequence, record.zxid)), "recovery reads what the dump does not show");
                 last = Some(record.zxid);
                 seen += 1;
@@ -76,7 +76,7 @@ pub fn snapshot(bytes: &[u8]) -> u64 {
     for (zxid, len) in lens {
         let sound = dump::snapshot(&mut disk, zxid, &mut |item| match item {
             SnapshotItem::Damaged { offset, .. } => seen += offset,
-            SnapshotItem::Whole { len: read } => assert_eq!(read, len, "a whole snapshot is the whole file"),
+            SnapshotItem::Whole { len: read } => assert_eq!(read, len, "a complete snapshot spans its file"),
             SnapshotItem::Header { .. } | SnapshotItem::Frame { .. } | SnapshotItem::Record(_) => seen += 1,
         });
         if sound == Ok(true) {
@@ -86,7 +86,7 @@ pub fn snapshot(bytes: &[u8]) -> u64 {
     let options = recovery::Options { threads: 0, ..recovery::Options::default() };
     if let Ok(recovered) = recover(&mut disk, &options, &mut |_| {}) {
         if let Some(zxid) = recovered.snapshot {
-            assert!(whole.contains(&zxid), "a tree from the snapshot {zxid}, which is not whole");
+            assert!(whole.contains(&zxid), "a tree from the incomplete snapshot {zxid}");
         }
         seen += recovered.tree.view().node_count() as u64;
     }
@@ -174,9 +174,9 @@ pub fn snapshot_seeds() -> Vec<(String, Vec<u8>)> {
     let rich = rich_snapshot();
     let mut disk = SimDisk::with_files(folder(&input(0, [&rich])));
     let options = recovery::Options { threads: 0, ..recovery::Options::default() };
-    let recovered = recover(&mut disk, &options, &mut |_| {}).expect("a seed is whole");
+    let recovered = recover(&mut disk, &options, &mut |_| {}).expect("a seed is complete");
     let paths = ["/p", "/e", "/c", "/p/t"];
-    assert!(paths.iter().all(|path| recovered.tree.view().znode(path).is_some()), "a seed holds all that it should");
+    assert!(paths.iter().all(|path| recovered.tree.view().znode(path).is_some()), "a seed has the expected content");
     with_flags("rich", &[&rich], &mut seeds);
     for (name, bytes) in files.iter().filter(|(name, _)| name.starts_with("snapshot.")) {
         with_flags(name, &[bytes], &mut seeds);

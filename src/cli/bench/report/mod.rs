@@ -64,7 +64,7 @@ fn page(title: &str, runs: Vec<Value>) -> String {
     let mut rest = PAGE;
     while let Some((before, after)) = rest.split_once('@') {
         page.push_str(before);
-        let (name, after) = after.split_once('@').expect("places of the page are names between at signs");
+        let (name, after) = after.split_once('@').expect("every placeholder has a closing at sign");
         match name {
             "TITLE" => page.push_str(&escaped(title)),
             "STYLE" => page.push_str(STYLE),
@@ -97,16 +97,16 @@ mod tests {
     }
 
     #[test]
-    fn what_runs_are_called_cannot_break_the_page() {
+    fn titles_and_run_names_are_escaped() {
         let page = page("a < b & c", vec![a_run("</script><script>alert(1)</script> @SCRIPT@")]);
         assert!(page.contains("<title>a &lt; b &amp; c</title>"));
-        assert_eq!(page.matches("</script>").count(), 2, "the page's own");
+        assert_eq!(page.matches("</script>").count(), 2, "only the template's own script tags");
         assert!(page.contains("\\u003c/script>\\u003cscript>alert(1)"));
-        assert_eq!(page.matches("@SCRIPT@").count(), 1, "within the data");
+        assert_eq!(page.matches("@SCRIPT@").count(), 1, "a placeholder in the data is not expanded");
     }
 
     #[test]
-    fn nothing_is_asked_of_others() {
+    fn report_loads_no_external_resources() {
         let page = page("t", vec![a_run("a")]);
         for word in ["http:", "https:", "src=", "@import", "url(", "fetch(", "XMLHttpRequest"] {
             assert!(!page.contains(word), "{word}");
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn only_runs_are_taken() {
+    fn only_valid_result_files_are_accepted() {
         assert!(checked(a_run("a")).is_ok());
         assert!(checked(json!({})).unwrap_err().contains("not a result file"));
         assert!(checked(json!([1])).unwrap_err().contains("not a result file"));

@@ -420,7 +420,7 @@ impl Following {
 
     /// Installs a completely received snapshot, unless it is invalid or must be refused.
     fn install_received(&mut self, cx: &mut Context<'_>, zxid: Zxid) -> Step {
-        let received = self.uplink.take_snapshot().expect("the learner installs what it has received");
+        let received = self.uplink.take_snapshot().expect("a snapshot is received before it is installed");
         let (tree, sessions) =
             received.finish().map_err(|error| StepDown::because(format!("invalid snapshot from leader: {error}")))?;
         match refusing::loss_by(&self.zab, cx, &tree) {

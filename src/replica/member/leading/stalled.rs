@@ -90,7 +90,7 @@ impl StalledLines {
     fn count_out(&mut self, stalled: &Stalled) {
         self.forwarded_bytes -= stalled.forwarded_len();
         let origin = stalled.origin();
-        let count = self.origins.get_mut(&origin).expect("what waits is counted");
+        let count = self.origins.get_mut(&origin).expect("every stalled request is counted");
         *count -= 1;
         if *count == 0 {
             self.origins.remove(&origin);

@@ -24,7 +24,7 @@ fn change_epochs(world: &mut World, change: impl FnOnce(Epochs) -> Epochs) {
 }
 
 #[test]
-fn a_marked_member_waits_for_all_and_says_so_unless_the_operator_calls_it_new() {
+fn a_member_in_doubt_waits_for_all_voters_and_logs_it_unless_declared_new() {
     for is_new in [false, true] {
         let mut world = World::new();
         world.run(2_000);
@@ -41,7 +41,7 @@ fn a_marked_member_waits_for_all_and_says_so_unless_the_operator_calls_it_new() 
 /// After an upgrade from a release without history ids, a member rejoins within the same epoch. It must still save the
 /// id.
 #[test]
-fn a_member_takes_over_the_name_of_the_history_within_an_epoch() {
+fn a_member_adopts_the_history_id_within_an_epoch() {
     let mut world = World::new();
     world.run(2_000);
     let name = epochs(&world, 3).history;

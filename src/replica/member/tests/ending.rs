@@ -39,7 +39,7 @@ impl World {
 /// A session close is split into several transactions only if no learner is an Apache server. An Apache server that
 /// became leader would keep a partly closed session alive.
 #[test]
-fn a_long_end_takes_several_transactions_if_nobody_may_lead_who_does_not_know_them() {
+fn a_large_session_close_is_split_into_steps_unless_there_are_apache_learners() {
     for are_apaches in [false, true] {
         let mut world = World::with_steps(u32::MAX);
         world.has_apache_learners = are_apaches;
@@ -80,7 +80,7 @@ fn a_long_end_takes_several_transactions_if_nobody_may_lead_who_does_not_know_th
 }
 
 #[test]
-fn a_session_that_expires_loses_its_connection_when_its_end_begins() {
+fn an_expired_session_is_disconnected_before_its_ephemerals_are_deleted() {
     for id in 1..=3 {
         let mut world = World::with_steps(u32::MAX);
         world.run(2_000);
@@ -93,7 +93,7 @@ fn a_session_that_expires_loses_its_connection_when_its_end_begins() {
             _ => None,
         });
         let mut segments = published.flat_map(|published| &published.segments);
-        let closing = segments.find(|segment| !segment.replies[0].is_empty()).expect("it is closed");
+        let closing = segments.find(|segment| !segment.replies[0].is_empty()).expect("a close reply");
         assert!(matches!(closing.replies[0][0].kind, ReplyKind::Close));
         assert_eq!(closing.version.ephemeral_count(), 7, "server {id}");
     }
@@ -101,7 +101,7 @@ fn a_session_that_expires_loses_its_connection_when_its_end_begins() {
 
 /// The epoch runs out in the middle of the close, so the leader steps down.
 #[test]
-fn the_next_leader_completes_a_long_end() {
+fn the_next_leader_completes_a_multi_step_session_close() {
     // Creating the session and its ephemerals takes eight transactions, and closing it takes five.
     for epoch_txns_max in 8..=13 {
         for asks in [false, true] {

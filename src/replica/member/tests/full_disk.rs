@@ -33,23 +33,23 @@ fn led() -> World {
 }
 
 #[test]
-fn a_leader_with_a_full_disk_makes_room_for_another_and_follows_it() {
+fn a_leader_with_a_full_disk_steps_down_and_follows_the_new_leader() {
     let mut world = led();
     let session = world.open_session(1);
     world.fill(3);
     world.ask_for(1, session, 1, "/waits");
     world.run(2_000);
-    assert_eq!(world.standings()[2], Standing::Leading, "a disk may be full for a moment only");
+    assert_eq!(world.standings()[2], Standing::Leading, "a briefly full disk is tolerated");
     world.run(3_000);
     assert_eq!(
         world.standings(),
         [Standing::Following, Standing::Leading, Standing::Looking],
-        "it is not in the election"
+        "the server sits out the election"
     );
     let session = world.open_session(1);
     world.create(1, session, 1, "/goes-on");
     world.run(4_000);
-    assert_eq!(world.standings()[2], Standing::Following, "it knows that there is a leader");
+    assert_eq!(world.standings()[2], Standing::Following, "the former leader follows the new one");
     world.room(3, u64::MAX / 2, false);
     world.run(1_000);
     let session = world.open_session(3);
@@ -59,7 +59,7 @@ fn a_leader_with_a_full_disk_makes_room_for_another_and_follows_it() {
 }
 
 #[test]
-fn room_that_comes_back_ends_the_abstention() {
+fn a_member_stops_abstaining_when_disk_space_is_freed() {
     let mut world = led();
     world.fill(3);
     world.run(4_500);
@@ -72,26 +72,26 @@ fn room_that_comes_back_ends_the_abstention() {
 /// After a failed snapshot installation, the reopened log reports free space until it tries to allocate some. The
 /// member must keep sitting out elections despite that report.
 #[test]
-fn a_member_that_a_leaders_state_did_not_fit_keeps_out_though_its_log_seems_to_have_room() {
+fn a_member_without_space_for_a_snapshot_abstains_even_if_its_log_reports_space() {
     let mut world = led();
     world.fill(1);
     let (role, mut cx) = split(world.servers.get_mut(&1).unwrap());
     cx.abstain();
     transitions::step_down(role, &mut cx, StepDown::because("no disk space for the leader's snapshot"));
     cx.full_disk.note_log(cx.now(), false);
-    let until = cx.full_disk.abstains_until().expect("it keeps out all the same");
+    let until = cx.full_disk.abstains_until().expect("the member still abstains");
     cx.full_disk.note_log(cx.now(), true);
     assert_eq!(cx.full_disk.abstains_until(), Some(until));
 }
 
 #[test]
-fn a_leader_with_a_full_disk_stays_if_the_others_are_no_quorum() {
+fn a_leader_with_a_full_disk_keeps_leading_if_the_others_lack_a_quorum() {
     let mut world = led();
     let session = world.open_session(3);
     world.up.remove(&1);
     world.fill(3);
     world.run(60_000);
-    assert_eq!(world.standings()[2], Standing::Leading, "it serves reads at least");
+    assert_eq!(world.standings()[2], Standing::Leading, "the leader keeps serving reads");
     let (bodies, item) = creation(session, 1, "/refused", b"");
     let replies = world.ask(3, item, bodies);
     assert!(matches!(replies.as_slice(), [(ReplyKind::Answer(_), _)]), "{replies:?}");
@@ -99,7 +99,7 @@ fn a_leader_with_a_full_disk_stays_if_the_others_are_no_quorum() {
 }
 
 #[test]
-fn where_all_disks_are_full_leaders_change_ever_more_rarely() {
+fn leader_changes_back_off_when_all_disks_are_full() {
     let mut world = led();
     for id in 1..=3 {
         world.fill(id);
@@ -114,7 +114,7 @@ fn where_all_disks_are_full_leaders_change_ever_more_rarely() {
 
 /// Regression test: a single forwarded write that waited for log space used to block the whole ensemble.
 #[test]
-fn a_learners_client_that_waits_for_room_holds_up_its_own_server_only() {
+fn a_forwarded_write_waiting_for_log_space_blocks_only_its_own_learner() {
     let mut world = led();
     let [first, second] = [1, 2].map(|id| world.open_session(id));
     let own = world.open_session(3);
@@ -128,7 +128,7 @@ fn a_learners_client_that_waits_for_room_holds_up_its_own_server_only() {
         world.open_session(id);
     }
     let replies = world.ask(1, sync(first), b"\0\0\0\x01/".to_vec());
-    assert!(replies.is_empty(), "an Apache learner would take no answer out of its order: {replies:?}");
+    assert!(replies.is_empty(), "an Apache learner needs responses in request order: {replies:?}");
     world.room(3, u64::MAX / 2, false);
     world.run(500);
     assert_eq!(stalled(&world.servers[&3]), 0);
@@ -139,7 +139,7 @@ fn a_learners_client_that_waits_for_room_holds_up_its_own_server_only() {
 /// A forwarded request waits for log space. Meanwhile its session moves to another server and back. The leader must not
 /// execute the request.
 #[test]
-fn what_waits_for_room_is_refused_when_its_session_has_been_elsewhere_meanwhile() {
+fn a_stalled_request_is_rejected_if_its_session_moved_while_it_waited() {
     let mut world = led();
     let session = world.open_session(1);
     let [(_, _, first), (_, _, second)] = [world.links[&1], world.links[&2]];

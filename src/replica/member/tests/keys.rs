@@ -80,25 +80,25 @@ fn no_client_can_derive_a_password_while_all_members_use_the_key() {
 }
 
 #[test]
-fn one_member_that_uses_no_key_is_enough_for_apaches_passwords() {
+fn one_member_without_key_support_forces_apache_passwords() {
     for without in 1..=3 {
         let keyed: Vec<i64> = (1..=3).filter(|id| *id != without).collect();
         let mut world = World::with_keys(&keyed);
         for id in 1..=3 {
             let (session, told) = world.open(id);
-            assert_eq!(told, apaches(session), "{without} uses none, the client is at {id}");
+            assert_eq!(told, apaches(session), "server {without} has no key, the client is at {id}");
         }
     }
 }
 
 #[test]
-fn sessions_survive_the_way_to_apache_and_back() {
+fn sessions_survive_a_rollback_to_apache_and_a_new_upgrade() {
     let mut world = World::with_keys(&[1, 2, 3]);
     let sessions = [2, 3].map(|id| (id, world.open(id)));
     world.replace(1, false);
     world.told.clear();
     world.run(1_500);
-    assert_eq!(world.standings()[0], Standing::Looking, "it waits for the clients");
+    assert_eq!(world.standings()[0], Standing::Looking, "server 1 waits until the clients have reconnected");
     assert!(world.has_closed(2) && world.has_closed(3));
     for (id, (session, told)) in sessions {
         assert_eq!(world.comes(id, session, told), Some(apaches(session)));
@@ -107,7 +107,7 @@ fn sessions_survive_the_way_to_apache_and_back() {
     assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
     for (id, (session, told)) in sessions {
         assert!(world.comes(1, session, apaches(session)).is_some(), "through the server that uses no key");
-        assert!(world.comes(id, session, told).is_some(), "with the password of before");
+        assert!(world.comes(id, session, told).is_some(), "with the old password");
     }
 
     world.replace(1, true);
@@ -123,7 +123,7 @@ fn sessions_survive_the_way_to_apache_and_back() {
 }
 
 #[test]
-fn a_new_leader_withdraws_the_key_for_a_server_that_it_needs() {
+fn a_new_leader_withdraws_the_key_if_its_quorum_needs_a_server_without_key_support() {
     let mut world = World::with_keys(&[1, 2, 3]);
     let (session, told) = world.open(2);
     world.without_keys.insert(1);

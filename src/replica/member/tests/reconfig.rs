@@ -76,7 +76,7 @@ fn zk1783_the_first_leader_gives_the_configuration_its_version() {
 }
 
 #[test]
-fn whoever_is_asked_all_take_it_over_and_the_answer_is_the_configuration() {
+fn a_reconfig_through_any_server_is_applied_by_all_and_returns_the_configuration() {
     let mut world = led();
     for (through, xid) in [(3, 1), (1, 2)] {
         let joining = format!("server.9=h{xid}:1:2:observer;3");
@@ -88,19 +88,19 @@ fn whoever_is_asked_all_take_it_over_and_the_answer_is_the_configuration() {
             assert_eq!(world.membership(id).to_text(), text, "server {id}");
             assert_eq!((world.shown(id), world.last_seen(id)), (text.clone(), None), "server {id}");
         }
-        assert_eq!(world.leader(), 3, "nobody changes place for that");
+        assert_eq!(world.leader(), 3, "the leader does not change");
     }
 }
 
 #[test]
-fn a_leader_that_is_removed_is_followed_by_the_one_that_it_names_and_follows_it() {
+fn a_removed_leader_hands_over_to_its_designated_successor_and_follows_it() {
     let mut world = led();
     let elections = |world: &World| world.servers[&1].report(Question::Stats).ensemble.unwrap().elections;
     let before = elections(&world);
     let (err, text) = world.reconfig(3, 1, None, Some("3"));
     assert_eq!(err, 0);
     world.run(1_500);
-    assert_eq!(world.leader(), 1, "of two that have the same the first");
+    assert_eq!(world.leader(), 1, "the first of two equally current servers leads");
     assert_eq!(world.standings(), [Standing::Leading, Standing::Following, Standing::Following]);
     assert_eq!(elections(&world), before + 1);
     for id in 1..=3 {
@@ -116,7 +116,7 @@ fn a_leader_that_is_removed_is_followed_by_the_one_that_it_names_and_follows_it(
 /// The removed leader must disconnect its clients, because the other servers will expire their sessions and release
 /// their locks.
 #[test]
-fn a_leader_that_is_removed_and_alone_serves_nobody() {
+fn a_removed_and_isolated_leader_stops_serving_clients() {
     let mut world = led();
     // Every leader that server 3 connects to closes the connection.
     world.refused.insert(3, 0);
@@ -134,11 +134,11 @@ fn a_member_that_cannot_save_a_configuration_leaves_until_it_can() {
     let mut world = led();
     world.unsavable.insert(1);
     let (err, text) = world.reconfig(3, 1, Some("server.9=h:1:2:observer;3"), None);
-    assert_eq!(err, 0, "the others go on");
+    assert_eq!(err, 0, "the other servers commit the reconfig");
     world.run(1_000);
     assert_eq!(world.standings(), [Standing::Looking, Standing::Following, Standing::Leading]);
     world.run(10_000);
-    assert_eq!(world.standings()[0], Standing::Looking, "it still cannot");
+    assert_eq!(world.standings()[0], Standing::Looking, "the member still cannot save");
     world.unsavable.clear();
     world.run(30_000);
     assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);
@@ -146,7 +146,7 @@ fn a_member_that_cannot_save_a_configuration_leaves_until_it_can() {
 }
 
 #[test]
-fn a_leader_that_cannot_save_what_it_proposes_gives_way_to_one_that_can() {
+fn a_leader_that_cannot_save_its_proposed_configuration_steps_down() {
     let mut world = led();
     world.unsavable.insert(3);
     let session = world.open_session(1);
@@ -182,7 +182,7 @@ fn a_member_without_reconfig_enabled_acknowledges_no_reconfiguration() {
 }
 
 #[test]
-fn a_follower_observes_and_votes_again() {
+fn a_follower_is_reconfigured_to_observer_and_back() {
     let mut world = led();
     let (err, _) = world.reconfig(2, 1, Some("server.1=a:1:2:observer;3"), None);
     assert_eq!(err, 0);
@@ -200,7 +200,7 @@ fn a_follower_observes_and_votes_again() {
 }
 
 #[test]
-fn without_reconfig_enabled_everybody_keeps_his_own() {
+fn without_reconfig_enabled_each_server_keeps_its_own_configuration() {
     let mut world = World::with("participant", pipeline::Options::default());
     world.run(2_000);
     assert!((1..=3).all(|id| world.membership(id).version == 0 && world.shown(id).ends_with("version=0")));
@@ -209,7 +209,7 @@ fn without_reconfig_enabled_everybody_keeps_his_own() {
 /// Before ZOOKEEPER-3829, an Apache leader replaces the version of its configuration with the first zxid of its epoch,
 /// regardless of `reconfigEnabled`. A follower must not mistake that new version for a reconfiguration.
 #[test]
-fn a_member_without_reconfig_enabled_follows_a_leader_whose_configuration_has_the_first_version_of_its_epoch() {
+fn a_member_without_reconfig_enabled_accepts_the_epochs_first_zxid_as_config_version() {
     let mut world = World::new();
     let own = Membership::parse_text("server.1=0.0.0.0:1:2\nserver.2=b:1:2\nserver.3=c:1:2").unwrap();
     let mut replica = replica(1, &Arc::new(own), pipeline::Options::default(), world.now());
@@ -224,7 +224,7 @@ fn a_member_without_reconfig_enabled_follows_a_leader_whose_configuration_has_th
 /// failed right afterwards. The member that had received the snapshot then became leader, but used an older
 /// configuration.
 #[test]
-fn a_state_brings_the_reconfiguration_that_is_part_of_it() {
+fn an_installed_snapshot_sets_the_last_seen_configuration() {
     let mut world = led();
     let zxid = Zxid(0x1_0000_0005);
     let text = world.shown(1).replace("version=100000000", "version=100000005");
@@ -235,11 +235,11 @@ fn a_state_brings_the_reconfiguration_that_is_part_of_it() {
     let state = Reloaded { tree, sessions: BTreeMap::new() };
     install_snapshot(&mut split(world.servers.get_mut(&1).unwrap()).1, zxid, state, false);
     assert_eq!(world.last_seen(1), Some(zxid.0));
-    assert!(world.shown(1).ends_with("version=100000000"), "clients are shown what holds");
+    assert!(world.shown(1).ends_with("version=100000000"), "clients see the active configuration");
 }
 
 #[test]
-fn data_from_other_machines_does_not_lead_back_to_them() {
+fn a_configuration_in_data_copied_from_other_hosts_is_ignored() {
     let last_seen = |own: &str, in_data: &str| {
         let options = pipeline::Options { reconfig_enabled: true, ..pipeline::Options::default() };
         let now = World::new().now();
@@ -251,7 +251,7 @@ fn data_from_other_machines_does_not_lead_back_to_them() {
     let own = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2";
     assert_eq!(last_seen(own, "server.1=a:1:2\nserver.2=b:1:2\nversion=500000001"), Some(0x5_0000_0001));
     assert_eq!(last_seen(own, "server.1=x:1:2\nserver.2=y:1:2\nversion=500000001"), None);
-    assert_eq!(last_seen(own, "server.1=a:1:2\nserver.2=y:1:2\nversion=500000000"), None, "no reconfiguration made it");
+    assert_eq!(last_seen(own, "server.1=a:1:2\nserver.2=y:1:2\nversion=500000000"), None, "not made by a reconfig");
     let own = "server.1=0.0.0.0:1:2\nserver.2=b:1:2";
     assert_eq!(last_seen(own, "server.1=x:1:2\nserver.2=y:1:2\nversion=500000001"), None);
     assert_eq!(last_seen(own, "server.1=x:1:2\nserver.2=b:1:2\nversion=500000001"), Some(0x5_0000_0001));

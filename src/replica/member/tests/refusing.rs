@@ -44,7 +44,7 @@ fn has_old_data(world: &World, id: i64) -> bool {
 }
 
 #[test]
-fn data_of_a_server_that_stood_alone_is_not_replaced_by_a_history_without_it() {
+fn standalone_data_is_not_replaced_by_a_history_that_lacks_it() {
     for writes in [0, 5] {
         let mut world = grown(&[2, 3]);
         assert_eq!(world.standings()[1..], [Standing::Following, Standing::Leading]);
@@ -61,13 +61,13 @@ fn data_of_a_server_that_stood_alone_is_not_replaced_by_a_history_without_it() {
             assert_eq!(world.standings(), waits);
         }
         let epoch = |world: &World, id: i64| member(&world.servers[&id]).disk().epochs().current;
-        assert_eq!((epoch(&world, 1), epoch(&world, 3)), (Epoch(0), Epoch(1)), "the leader was left alone");
+        assert_eq!((epoch(&world, 1), epoch(&world, 3)), (Epoch(0), Epoch(1)), "the leader is unaffected");
         assert!(!has_old_data(&world, 3));
     }
 }
 
 #[test]
-fn a_member_that_has_refused_elects_nobody() {
+fn a_member_that_refused_to_follow_does_not_vote() {
     let mut world = grown(&[2, 3]);
     world.up.insert(1);
     world.run(2_000);
@@ -81,7 +81,7 @@ fn a_member_that_has_refused_elects_nobody() {
 }
 
 #[test]
-fn its_data_is_everybodys_if_it_is_up_in_time() {
+fn standalone_data_is_replicated_if_its_server_joins_the_first_election() {
     for up in [&[1, 2, 3][..], &[1, 2]] {
         let mut world = grown(up);
         world.up = (1..=3).collect();
@@ -127,7 +127,7 @@ fn a_member_does_not_follow_an_ensemble_that_lost_its_data() {
         world.up.insert(1);
         world.run(100_000);
         assert!(world.servers[&1].has_refused() && has_old_data(&world, 1), "{terms} terms: {:?}", world.standings());
-        assert_eq!(world.standings()[1..], [Standing::Following, Standing::Leading], "they were left alone");
+        assert_eq!(world.standings()[1..], [Standing::Following, Standing::Leading], "others are unaffected");
         assert!(world.servers[&2].core().pipeline().view().znode("/new2").is_some());
     }
 }
@@ -166,7 +166,7 @@ fn a_younger_history_does_not_replace_data_by_winning_an_election() {
 /// The leader has no history id. Its followers both have the id of an unrelated, younger history. The leader must not
 /// adopt that id, or the followers would mistake the leader's records for a continuation of their own history.
 #[test]
-fn a_leader_without_a_history_id_does_not_take_that_of_a_younger_history() {
+fn a_leader_without_a_history_id_does_not_adopt_the_id_of_a_younger_history() {
     let younger = HistoryId::beginning_at(1 << 41, 1);
     let mut world = World::new();
     let options = pipeline::Options { reconfig_enabled: true, ..pipeline::Options::default() };

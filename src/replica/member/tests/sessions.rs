@@ -59,7 +59,7 @@ impl World {
 }
 
 #[test]
-fn a_session_that_goes_on_at_another_member_leaves_its_connection_at_once() {
+fn moving_a_session_to_another_member_closes_its_old_connection() {
     for role in ["participant", "observer"] {
         let mut world = World::of_three(role);
         for (first, second) in PAIRS {
@@ -77,7 +77,7 @@ fn a_session_that_goes_on_at_another_member_leaves_its_connection_at_once() {
 }
 
 #[test]
-fn the_end_of_a_session_reaches_its_connection_whoever_asks_for_it() {
+fn closing_a_session_through_its_old_server_closes_its_current_connection() {
     for role in ["participant", "observer"] {
         let mut world = World::of_three(role);
         for (first, second) in PAIRS {
@@ -95,7 +95,7 @@ fn the_end_of_a_session_reaches_its_connection_whoever_asks_for_it() {
 /// A session's old connection must be closed as soon as the session ends or moves back. The client on that connection
 /// may believe that it still holds its locks, and may stay silent for a long time.
 #[test]
-fn the_end_and_the_return_of_a_session_close_the_connection_that_it_has_left() {
+fn the_old_connection_is_closed_when_its_session_ends_or_moves_back() {
     for role in ["participant", "observer"] {
         let mut world = World::of_three(role);
         for (first, second) in PAIRS {
@@ -116,7 +116,7 @@ fn the_end_and_the_return_of_a_session_close_the_connection_that_it_has_left() {
 }
 
 #[test]
-fn a_connection_that_the_session_has_left_does_not_keep_it_alive() {
+fn an_old_connection_does_not_keep_a_moved_session_alive() {
     for role in ["participant", "observer"] {
         for (first, second) in PAIRS {
             let mut world = World::of_three(role);
@@ -131,7 +131,7 @@ fn a_connection_that_the_session_has_left_does_not_keep_it_alive() {
                 !world.servers[&3].core().pipeline().sessions().is_live(session),
                 "{role}: from {first} to {second}"
             );
-            assert!(world.is_closed(first, CONNECTION), "{role}: heard on {first}, which it had left for {second}");
+            assert!(world.is_closed(first, CONNECTION), "{role}: still open on {first} after moving to {second}");
             assert!(world.is_closed(second, SECOND), "{role}: expired, and alive on {second}");
         }
     }
@@ -140,7 +140,7 @@ fn a_connection_that_the_session_has_left_does_not_keep_it_alive() {
 /// A learner closes a local session at once, but must still deliver the leader's responses to the session's earlier
 /// requests.
 #[test]
-fn a_local_session_that_ends_gets_the_answers_to_what_it_asked_for_before() {
+fn a_closed_local_session_still_receives_responses_to_earlier_requests() {
     let mut world = World::with("participant", pipeline::Options::default());
     for (id, replica) in &mut world.servers {
         let server_id = ServerId(*id);
@@ -152,7 +152,7 @@ fn a_local_session_that_ends_gets_the_answers_to_what_it_asked_for_before() {
     }
     world.run(5_000);
     let session = world.open_session(2);
-    assert!(world.servers[&3].core().pipeline().sessions().is_empty(), "it is a local one");
+    assert!(world.servers[&3].core().pipeline().sessions().is_empty(), "the session is local");
     let (bodies, create) = creation(session, 1, "/a", b"data");
     let close = ShardItem::Write(Write::alone(CONNECTION, session, 2, OpCode::CLOSE_SESSION, &[]));
     let heard = ShardItem::Heard { connection: CONNECTION, session, at: world.now().instant };
@@ -179,7 +179,7 @@ fn time_without_a_lease_does_not_count_against_sessions() {
     world.paused.clear();
     // The session had 3 s left when the lease expired. That time is restored in whole ticks, so over 1 s remains.
     world.run(1_000);
-    assert!(world.standings()[2] == Standing::Leading && is_live(&world), "the client has time to come back");
+    assert!(world.standings()[2] == Standing::Leading && is_live(&world), "the client has time to reconnect");
     world.run(6_000);
     assert!(!is_live(&world), "the session of a dead client still expires");
 }

@@ -69,11 +69,11 @@ fn without_reconfig_only_members_follow_unless_the_operator_accepts_others() {
         |reconfig_enabled, accept_unknown| world(reconfig_enabled, accept_unknown).standings()[3] != Standing::Looking;
     assert!(!follows(false, false));
     assert!(follows(false, true));
-    assert!(follows(true, false), "it follows before it is added");
+    assert!(follows(true, false), "a joining server follows before it is added");
 }
 
 #[test]
-fn what_clients_of_a_joining_server_have_proved_counts_when_it_is_added() {
+fn client_identities_from_a_joining_server_are_trusted_only_while_it_is_a_member() {
     let mut world = world(true, false);
     let session = world.open_session(4);
     assert!(world.creates(session, 1, "/open", vec![Id::new("ip", "10.0.0.1")]));
@@ -89,11 +89,11 @@ fn what_clients_of_a_joining_server_have_proved_counts_when_it_is_added() {
     assert_eq!(err, 0);
     world.run(5_000);
     let session = world.open_session(4);
-    assert!(!world.creates(session, 12, "/removed", super_user()), "and no longer when it is removed");
+    assert!(!world.creates(session, 12, "/removed", super_user()), "a removed server is no longer trusted");
 }
 
 #[test]
-fn an_accepted_server_has_no_super_users() {
+fn an_accepted_non_member_cannot_forward_super_user_identities() {
     let mut world = world(false, true);
     let owner = Id::new("digest", "owner:hash");
     let acl = AclList::from_entries([Acl { perms: Perms::ALL, id: owner.clone() }].iter());
@@ -104,11 +104,11 @@ fn an_accepted_server_has_no_super_users() {
     world.forge_request(session, OpCode::CREATE, &body, vec![owner.clone()]);
     assert!(world.exists("/private"));
     assert!(!world.creates(session, 1, "/private/a", super_user()));
-    assert!(world.creates(session, 2, "/private/a", vec![owner]), "its other clients are trusted");
+    assert!(world.creates(session, 2, "/private/a", vec![owner]), "other identities are trusted");
 }
 
 #[test]
-fn a_stranger_neither_ends_nor_takes_nor_forges_sessions_of_others() {
+fn a_non_member_cannot_close_take_over_or_forge_sessions_of_other_servers() {
     let mut world = world(true, false);
     let victims = [1, 3].map(|id| world.open_session(id));
     let forged = SessionId(victims[0].0 + 1000);
@@ -124,7 +124,7 @@ fn a_stranger_neither_ends_nor_takes_nor_forges_sessions_of_others() {
         assert_eq!(world.servers[&3].core().pipeline().sessions().owner(victim), owner, "taken");
     }
     world.forge_request(forged, OpCode::CREATE_SESSION, &30_000_i32.to_be_bytes(), Vec::new());
-    assert!(!world.is_live(forged), "the id is one that server 1 may give");
+    assert!(!world.is_live(forged), "the session id is in server 1's range");
     // Server 4's own clients can connect, write and close their sessions.
     let session = world.open_session(4);
     assert!(world.creates(session, 1, "/mine", Vec::new()));
@@ -161,7 +161,7 @@ fn a_sync_of_a_moved_session_does_not_block_later_ones() {
 /// the session must survive. Without any response, the client would wait until it times out, and later attempts to
 /// resume the session there would hang too.
 #[test]
-fn a_client_that_comes_to_a_joining_server_is_sent_on_and_keeps_its_session() {
+fn a_client_resuming_on_a_joining_server_is_disconnected_and_keeps_its_session() {
     let mut world = world(true, false);
     let session = world.open_session(1);
     let connect = || Connect { session, password: Some(password(session)), ..Connect::new_session(CONNECTION, 30_000) };
@@ -194,7 +194,7 @@ const ELSEWHERE: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 9));
 
 /// Servers do not authenticate, as in Apache. But no server can replace a member that is following.
 #[test]
-fn a_present_member_cannot_be_replaced_from_another_address() {
+fn a_connected_member_cannot_be_replaced_from_another_address() {
     for has_addresses in [false, true] {
         let mut world = world(true, false);
         world.has_addresses = has_addresses;
@@ -213,7 +213,7 @@ fn a_member_at_its_configured_address_takes_its_place_back() {
     world.has_addresses = true;
     world.up.remove(&1);
     world.run(2_500);
-    assert_eq!(world.call(998, ELSEWHERE, 1), LearnerRank::Voter, "the member is not there");
+    assert_eq!(world.call(998, ELSEWHERE, 1), LearnerRank::Voter, "the member is down");
     assert_eq!(world.call(999, PEER.ip(), 1), LearnerRank::Voter);
     let rank = |world: &World, link| world.servers[&3].learner_rank(LinkId(link));
     assert_eq!(rank(&world, 998), LearnerRank::Stranger, "closed");

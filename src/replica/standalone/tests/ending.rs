@@ -55,7 +55,7 @@ fn answered(told: &[ToShard]) -> Vec<(ConnectionId, ReplyKind)> {
 
 /// Deleting 100,000 ephemerals in one transaction once blocked all clients for 0.3 s.
 #[test]
-fn requests_of_others_come_between_the_steps_of_a_long_end() {
+fn other_requests_are_served_between_the_steps_of_a_session_close() {
     let session = SessionId(7);
     let mut replica = with_session(session, 30_000);
     replica.handle(at(1), Event::room(1 << 40, false));
@@ -73,7 +73,7 @@ fn requests_of_others_come_between_the_steps_of_a_long_end() {
     left.dedup();
     assert_eq!(left, [5, 3, 1, 0]);
     let told = answered(&told);
-    let end = told.iter().position(|(connection, _)| *connection == CONNECTION).expect("the end is answered");
+    let end = told.iter().position(|(connection, _)| *connection == CONNECTION).expect("close answered");
     assert!(matches!(told[end].1, ReplyKind::Last(_)), "{:?}", told[end]);
     assert!(end >= 4, "only {end} others were answered meanwhile");
     assert_eq!(told.iter().filter(|(connection, _)| *connection == CONNECTION).count(), 1);
@@ -81,19 +81,19 @@ fn requests_of_others_come_between_the_steps_of_a_long_end() {
 }
 
 #[test]
-fn a_long_end_that_was_interrupted_goes_on_after_the_restart() {
+fn an_interrupted_multi_step_session_close_resumes_after_a_restart() {
     let session = SessionId(7);
     let mut replica = with_session(session, ENDING_MS);
     replica.handle(at(1), Event::room(1 << 40, false));
     write(&mut replica, at(1), session, 1, OpCode::SET_DATA, Vec::new());
-    assert!(matches!(answered(&run(&mut replica, at(1)))[..], [(CONNECTION, ReplyKind::Last(_))]), "it is over");
+    assert!(matches!(answered(&run(&mut replica, at(1)))[..], [(CONNECTION, ReplyKind::Last(_))]), "session closed");
     for secs in 1..=3 {
         replica.handle(at(secs), Event::Tick);
         run(&mut replica, at(secs));
     }
     assert_eq!(replica.core().pipeline().view().ephemeral_count(), 0);
     assert!(replica.core().pipeline().sessions().is_empty());
-    assert_eq!(replica.core().pipeline().zxid(), Zxid(8), "it does not begin anew");
+    assert_eq!(replica.core().pipeline().zxid(), Zxid(8), "the close resumes instead of restarting");
 }
 
 /// The work of closing sessions is limited per turn even if each session is small. Closing many small sessions at once

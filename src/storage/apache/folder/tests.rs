@@ -66,7 +66,7 @@ fn ours() -> SimDisk {
 fn exported(disk: &mut SimDisk) -> (Exported, BTreeMap<String, Vec<u8>>) {
     let how = recovery::Options { is_member: true, threads: 0, ..recovery::Options::default() };
     let mut memory = Memory::default();
-    let exported = export(disk, &how, None, &mut memory, &mut |_| {}).expect("a sound folder");
+    let exported = export(disk, &how, None, &mut memory, &mut |_| {}).expect("a valid directory");
     let files = memory.0.borrow().clone();
     (exported, files)
 }
@@ -95,14 +95,14 @@ fn digest(found: &Found) -> (Zxid, u64) {
 #[test]
 fn an_export_is_read_back() {
     let mut disk = ours();
-    let before = recovery::recover(&mut disk, &recovery::Options::default(), &mut |_| {}).expect("sound");
+    let before = recovery::recover(&mut disk, &recovery::Options::default(), &mut |_| {}).expect("valid");
     let (exported, files) = exported(&mut disk);
     assert_eq!((exported.zxid, exported.records), (before.tree.view().zxid(), 3));
     let names: Vec<_> = files.keys().map(String::as_str).collect();
     assert_eq!(names, ["acceptedEpoch", "currentEpoch", "log.5", "snapshot.5"]);
     let first = TxnRecord::decode(&files["log.5"][28..]).expect("a transaction").header;
     assert_eq!((first.zxid, first.op), (Zxid(5), OpCode::DELETE), "Apache can truncate to the snapshot");
-    let found = read_files(&files, Damage::Refuse).expect("sound").expect("data");
+    let found = read_files(&files, Damage::Refuse).expect("valid").expect("data");
     assert_eq!(digest(&found), (before.tree.view().zxid(), before.tree.view().digest()));
     assert_eq!((found.transactions, found.digest_mismatches, found.doubts.len()), (3, (0, None), 0));
 }
@@ -117,7 +117,7 @@ fn a_log_that_was_cut_off_anywhere_gives_the_records_before() {
         let file = files.get_mut("log.6").expect("it is there");
         file.truncate(len);
         file.resize(len + [0, 1, 40][len % 3], 0);
-        let found = read_files(&files, Damage::Refuse).expect("a torn end is no damage").expect("data");
+        let found = read_files(&files, Damage::Refuse).expect("a torn tail is not corruption").expect("data");
         assert!(found.doubts.is_empty(), "{len} of {}: {:?}", log.len(), found.doubts);
         seen.push(found.transactions);
     }
@@ -133,15 +133,15 @@ fn damage_before_valid_records_is_refused_reported_or_cut() {
     for place in (HEADER + 4..first_len).step_by(3) {
         let mut files = files.clone();
         files.get_mut("log.6").expect("it is there")[place] ^= 0x10;
-        let error = read_files(&files, Damage::Refuse).map(|_| ()).expect_err("sound records follow");
+        let error = read_files(&files, Damage::Refuse).map(|_| ()).expect_err("valid records follow");
         assert!(
             matches!(&error, ReadError::DamagedLog { damage: StorageError::Damaged { file, offset: 16, .. }, last: Zxid(5) }
                 if file == "log.6"),
             "{place}: {error}"
         );
-        let found = read_files(&files, Damage::StopBefore).expect("others have the rest").expect("data");
+        let found = read_files(&files, Damage::StopBefore).expect("peers have the rest").expect("data");
         assert_eq!((found.transactions, found.dropped, found.doubts.len()), (0, 2, 1), "{place}");
-        let found = read_files(&files, Damage::CutAt(Zxid(5))).expect("it lies behind").expect("data");
+        let found = read_files(&files, Damage::CutAt(Zxid(5))).expect("damage is after the cut").expect("data");
         assert_eq!((digest(&found).0, found.dropped), (Zxid(5), 2), "{place}");
     }
     // Corrupt the last record. It has its end marker, so it may have been acknowledged and is not a torn write.
@@ -150,7 +150,7 @@ fn damage_before_valid_records_is_refused_reported_or_cut() {
     let at = log.len() - 3;
     log[at] ^= 1;
     assert!(matches!(read_files(&last, Damage::Refuse), Err(ReadError::DamagedLog { last: Zxid(7), .. })));
-    let found = read_files(&last, Damage::StopBefore).expect("others have the rest").expect("data");
+    let found = read_files(&last, Damage::StopBefore).expect("peers have the rest").expect("data");
     assert_eq!((found.transactions, found.doubts.len()), (2, 1));
     assert_eq!(read_files(&last, Damage::CutAt(Zxid(7))).expect("accepted").expect("data").transactions, 2);
 }
@@ -184,6 +184,6 @@ fn a_gap_in_the_log_is_reported() {
     let log = gap.get_mut("log.6").expect("it is there");
     let len = i32::from_be_bytes(*log[24..].first_chunk().expect("a length")) as usize;
     log.drain(16..16 + 13 + len);
-    let found = read_files(&gap, Damage::Refuse).expect("an Apache server starts, too").expect("data");
+    let found = read_files(&gap, Damage::Refuse).expect("Apache also accepts a gap").expect("data");
     assert_eq!((found.transactions, found.doubts.len()), (2, 1), "{:?}", found.doubts);
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::*;
 
 #[test]
-fn what_is_purged_loses_its_name_for_good_and_then_goes_in_pieces() {
+fn a_purged_file_is_durably_renamed_and_then_freed_in_pieces() {
     let mut rig = Rig::new(Options { segment_len: 4 << 20, snapshots_retained: 1, ..options() });
     while !rig.disk.files().contains_key(&segment_name(3)) {
         (0..10).for_each(|_| rig.append(50));
@@ -19,7 +19,7 @@ fn what_is_purged_loses_its_name_for_good_and_then_goes_in_pieces() {
     assert!(rig.reports.contains(&Report::Purged { files: vec![first.clone()] }));
     let purged = format!("{first}.purged");
     let history = rig.disk.history();
-    let begin = history.iter().position(|line| *line == format!("rename {first} 0")).expect("its name goes first");
+    let begin = history.iter().position(|line| *line == format!("rename {first} 0")).expect("the file is renamed");
     let steps: Vec<&str> = history[begin + 1..].iter().map(String::as_str).collect();
     assert_eq!(steps[0], "sync-directory  0");
     let cuts = steps.iter().filter(|line| line.starts_with(&format!("free {purged}"))).count();
@@ -41,7 +41,7 @@ fn what_is_purged_loses_its_name_for_good_and_then_goes_in_pieces() {
 /// While a frame is in flight, the caller calls `step` repeatedly without waiting. So the pause between purge steps
 /// must be measured by the clock, not by counting calls.
 #[test]
-fn pieces_of_what_is_purged_go_some_time_apart_and_keep_up_with_a_log_that_is_never_idle() {
+fn purge_steps_are_paced_and_keep_up_with_a_log_that_is_never_idle() {
     for (writes_at_once, records, frame_micros) in
         [(false, 1, 50), (true, 1, 50), (false, 300, 1000), (true, 300, 1000)]
     {
@@ -88,13 +88,13 @@ fn pieces_of_what_is_purged_go_some_time_apart_and_keep_up_with_a_log_that_is_ne
         let rest = pieces.windows(2).map(|pair| pair[1].since(pair[0])).min();
         assert!(rest >= Some(Duration::from_millis(10)), "{what}: {rest:?}");
         let grown = rig.cost - cost_before.expect("something was purged");
-        assert!(grown <= purged, "{what}: the log has grown by {grown} bytes while {purged} went");
+        assert!(grown <= purged, "{what}: the log grew by {grown} bytes while {purged} were purged");
     }
 }
 
 /// The disk is so full that even a rename fails.
 #[test]
-fn without_room_for_a_name_a_snapshot_is_given_up_and_old_files_go_at_once() {
+fn without_space_for_a_rename_a_snapshot_is_aborted_and_old_files_are_removed_directly() {
     let mut rig = Rig::new(options());
     let snapshot = |rig: &mut Rig, names_full: [bool; 2]| {
         (0..30).for_each(|_| rig.append(7));
@@ -112,16 +112,16 @@ fn without_room_for_a_name_a_snapshot_is_given_up_and_old_files_go_at_once() {
         rig.settle();
         rig.disk.files().into_keys().filter(|name| name.starts_with("snapshot.")).count()
     };
-    assert_eq!(snapshot(&mut rig, [true, true]), 0, "not even the temporary one is left");
+    assert_eq!(snapshot(&mut rig, [true, true]), 0, "not even the temporary file is left");
     assert!(rig.reports.iter().any(|report| matches!(report, Report::SnapshotFailed { .. })));
     assert_eq!([(); 2].map(|()| snapshot(&mut rig, [false, false])), [1, 2]);
-    assert_eq!(snapshot(&mut rig, [false, true]), 2, "the oldest goes, if by its own name");
+    assert_eq!(snapshot(&mut rig, [false, true]), 2, "the oldest snapshot is removed without a rename");
     assert!(!rig.core.has_ended() && !rig.core.is_purging());
     assert!(rig.reports.iter().any(|report| matches!(report, Report::Purged { .. })));
 }
 
 #[test]
-fn a_busy_log_lets_one_slice_pass_a_frame() {
+fn a_busy_log_interleaves_snapshot_slices_with_frames() {
     let mut rig = Rig::new(Options { segment_len: 32 << 20, ..options() });
     rig.append(1);
     rig.settle();
@@ -145,7 +145,7 @@ fn a_busy_log_lets_one_slice_pass_a_frame() {
             worst = worst.max(slices);
         }
     }
-    assert!(worst >= 1, "the snapshot gets on: {history:?}");
+    assert!(worst >= 1, "the snapshot makes no progress: {history:?}");
     assert!(worst <= 2, "{worst} slices between two frames");
 }
 
@@ -153,7 +153,7 @@ fn a_busy_log_lets_one_slice_pass_a_frame() {
 /// pause if no client writes, or if the log grows too fast. It also does not pause on a full disk, where writes wait
 /// for the purge that follows the snapshot.
 #[test]
-fn slices_of_a_snapshot_go_some_time_apart_while_clients_write() {
+fn a_snapshot_pauses_between_slices_while_clients_write() {
     for (records, is_full, has_rest) in [(1, false, true), (0, false, false), (300, false, false), (1, true, false)] {
         let mut rig = Rig::new(Options { segment_len: 8 << 20, ..options() });
         if is_full {
@@ -199,7 +199,7 @@ fn slices_of_a_snapshot_go_some_time_apart_while_clients_write() {
 /// While a snapshot holds its version of the tree, data that clients overwrite stays in memory. So the core releases
 /// that version before it verifies the snapshot file, because verification may take as long as writing.
 #[test]
-fn a_snapshot_gives_up_its_version_when_everything_is_written() {
+fn a_snapshot_releases_its_tree_version_before_verification() {
     struct Held {
         numbers: Numbers,
         _version: Arc<()>,
@@ -225,17 +225,17 @@ fn a_snapshot_gives_up_its_version_when_everything_is_written() {
         rig.disk.wait(true, &mut done).expect("no fault");
         if rig.disk.history()[before..].iter().any(|line| line.starts_with("read snapshot")) {
             checked += 1;
-            assert_eq!(Arc::strong_count(&version), 1, "it is still held");
+            assert_eq!(Arc::strong_count(&version), 1, "the tree version is still held");
         }
         done.drain(..).for_each(|completion| rig.core.complete(completion));
     }
-    assert!(checked > 0, "it is read back: {:?}", rig.disk.history());
+    assert!(checked > 0, "the snapshot was not read back: {:?}", rig.disk.history());
 }
 
 /// If a durable write is a blocking call, each frame completes within `submit`. Under load the next batch is then
 /// already queued, so the core never waits for the disk. Background work must still run between the frames.
 #[test]
-fn a_log_that_is_never_idle_lets_other_work_pass_though_its_writes_complete_at_once() {
+fn background_work_progresses_under_constant_load_with_blocking_writes() {
     let mut rig = Rig::new(Options { segment_len: 8 << 20, ..options() });
     rig.disk.set_writes_at_once(true);
     rig.core.handle(Command::Snapshot(Box::new(Numbers { zxid: Zxid(1), given: -200_000 })));
@@ -264,8 +264,8 @@ fn a_log_that_is_never_idle_lets_other_work_pass_though_its_writes_complete_at_o
     let history = rig.disk.history();
     let zeros = history.iter().filter(|line| line.starts_with(&format!("write {} ", segment_name(2)))).count();
     let all = (8 << 20) / zeroing::ZERO_SLICE_LEN as usize;
-    assert_eq!(zeros, all, "the next segment is there, and written with zeros: {history:?}");
-    assert!(is_snapshot_done, "the snapshot never gets done: {history:?}");
+    assert_eq!(zeros, all, "the next segment exists and is zero-filled: {history:?}");
+    assert!(is_snapshot_done, "the snapshot never completes: {history:?}");
     let frames: Vec<usize> = (0..history.len()).filter(|&at| history[at].starts_with("write-durable")).collect();
     let slices = frames.windows(2).map(|pair| pair[1] - pair[0] - 1).max();
     assert!(slices <= Some(2), "{slices:?} operations between two frames");
@@ -287,12 +287,12 @@ fn without_syncs_a_snapshot_is_published_under_load() {
         done.drain(..).for_each(|completion| rig.core.complete(completion));
         std::iter::from_fn(|| rig.core.poll_report()).any(|report| matches!(report, Report::SnapshotDone(_)))
     });
-    assert!(is_done, "it is never published");
+    assert!(is_done, "the snapshot is never published");
 }
 
 /// At full speed, zero-filling would starve the clients that wait for the device.
 #[test]
-fn zeros_keep_pace_with_the_log_while_clients_write_and_are_all_there_in_time() {
+fn zero_filling_keeps_pace_with_the_log_under_load_and_finishes_in_time() {
     const LEN: u64 = 8 << 20;
     let mut rig = Rig::new(Options { segment_len: LEN, ..options() });
     rig.append(1);
@@ -334,7 +334,7 @@ fn a_log_that_grows_too_fast_waits_for_the_snapshot() {
     rig.core.handle(Command::Snapshot(Box::new(Numbers { zxid: Zxid(1), given: -2_000_000 })));
     let (mut now, mut done, before) = (Instant(1), Vec::new(), rig.next);
     while rig.core.is_snapshotting() {
-        assert!(rig.next - before < 700_000, "{} records are written beside the snapshot", rig.next - before);
+        assert!(rig.next - before < 700_000, "{} records were written during the snapshot", rig.next - before);
         let mut builder = BatchBuilder::new();
         for _ in 0..10_000 {
             builder.push(Zxid(rig.next), &[1]);
@@ -348,7 +348,7 @@ fn a_log_that_grows_too_fast_waits_for_the_snapshot() {
             rig.disk.wait(!again, &mut done).expect("no fault");
             done.drain(..).for_each(|completion| rig.core.complete(completion));
             (now, turns) = (now + Duration::from_micros(100), turns + 1);
-            assert!(turns < 10_000, "the log goes on");
+            assert!(turns < 10_000, "the log is stalled");
         }
     }
 }

@@ -27,7 +27,7 @@ fn a_part_of_the_log_is_read_while_it_grows() {
     rig.append(5);
     rig.core.step(&mut rig.disk);
     for (after, through) in [(0, 300), (0, 1), (7, 8), (99, 250), (298, 300)] {
-        let records = read(&rig.disk, after, through).expect("all of it is there");
+        let records = read(&rig.disk, after, through).expect("the whole range is in the log");
         assert_eq!(records, (after + 1..=through).collect::<Vec<_>>(), "after {after} through {through}");
     }
     let mut pieces = 0;
@@ -35,9 +35,9 @@ fn a_part_of_the_log_is_read_while_it_grows() {
         pieces += 1;
         false
     });
-    assert_eq!((ended, pieces), (Ok(()), 1), "it stops when nobody wants more");
+    assert_eq!((ended, pieces), (Ok(()), 1), "reading stops when the callback returns false");
     rig.settle();
-    let missing = read(&rig.disk, 299, 400).expect_err("it ends before");
+    let missing = read(&rig.disk, 299, 400).expect_err("the log ends before the range does");
     assert!(matches!(missing, StorageError::Missing { .. }), "{missing}");
 }
 
@@ -52,14 +52,14 @@ fn go_on(rig: &mut Rig) {
 }
 
 #[test]
-fn segments_that_another_server_needs_stay_until_it_does_not_or_the_disk_is_full() {
+fn segments_needed_by_another_server_are_retained_until_released_or_the_disk_is_full() {
     for is_full in [false, true] {
         let mut rig = Rig::new(Options { snapshots_retained: 1, ..options() });
         rig.core.handle(Command::Keep(Some(Zxid(200))));
         go_on(&mut rig);
         go_on(&mut rig);
         assert_eq!(read(&rig.disk, 200, 600).map(|records| records.len()), Ok(400));
-        read(&rig.disk, 0, 600).expect_err("what it has may go");
+        read(&rig.disk, 0, 600).expect_err("segments that the other server already has are purged");
         if is_full {
             rig.disk.set_capacity(Some(0));
             while !rig.room().1 {
@@ -70,7 +70,7 @@ fn segments_that_another_server_needs_stay_until_it_does_not_or_the_disk_is_full
             rig.core.handle(Command::Keep(None));
             go_on(&mut rig);
         }
-        read(&rig.disk, 200, 600).expect_err("it is not kept any more");
+        read(&rig.disk, 200, 600).expect_err("the segments are no longer retained");
     }
 }
 
@@ -92,7 +92,7 @@ impl SnapshotSource for Foreign {
 }
 
 #[test]
-fn a_state_that_another_history_replaces_is_kept_rather_than_an_earlier_one() {
+fn a_state_replaced_by_an_unrelated_history_is_kept_instead_of_an_earlier_state() {
     for is_foreign in [false, true] {
         let mut rig = Rig::new(options());
         rig.append(10);
@@ -106,7 +106,7 @@ fn a_state_that_another_history_replaces_is_kept_rather_than_an_earlier_one() {
         let snapshot = format!("{}{KEPT_SUFFIX}", snapshot_name(Zxid(50)));
         assert_eq!(rig.disk.files().contains_key(&snapshot), is_foreign);
         let told = rig.reports.iter().filter(|report| matches!(report, Report::Kept { .. })).count();
-        assert_eq!(told, 1 + usize::from(is_foreign), "the operator hears of each that is kept");
+        assert_eq!(told, 1 + usize::from(is_foreign), "each kept state is reported");
         assert_eq!(rig.core.log_id(), 6);
     }
 }

@@ -24,7 +24,7 @@ fn tick(rig: &mut Rig) {
 fn check_images(rig: &Rig) {
     let images = (0..12).map(|seed| rig.disk.crash_image(seed)).chain([rig.disk.restart()]);
     for image in images {
-        let (tail, records) = tail_of(&image, Zxid::ZERO).expect("a sound log");
+        let (tail, records) = tail_of(&image, Zxid::ZERO).expect("a valid log");
         assert!((rig.durable()..rig.next).contains(&tail.end.zxid.0), "{} of {}", tail.end.zxid, rig.durable());
         assert!(records.iter().all(|(zxid, bytes)| *bytes == payload(zxid.0)));
         let mut again = Rig::over(image, options());
@@ -35,7 +35,7 @@ fn check_images(rig: &Rig) {
 }
 
 #[test]
-fn what_was_admitted_takes_the_room_of_the_next_segment() {
+fn admitted_records_use_the_space_of_the_next_segment_on_a_full_disk() {
     let mut rig = full();
     let mut refused = 0;
     while refused < 3 {
@@ -47,7 +47,7 @@ fn what_was_admitted_takes_the_room_of_the_next_segment() {
         }
         rig.append(3);
         rig.settle();
-        assert_eq!(rig.durable(), rig.next - 1, "what was admitted was written");
+        assert_eq!(rig.durable(), rig.next - 1, "all admitted records were written");
         check_images(&rig);
     }
     rig.disk.set_capacity(None);
@@ -60,7 +60,7 @@ fn what_was_admitted_takes_the_room_of_the_next_segment() {
 }
 
 #[test]
-fn a_refused_frame_waits_for_room_and_is_whole_or_torn_meanwhile() {
+fn a_frame_waits_for_disk_space_and_the_log_stays_recoverable_meanwhile() {
     let mut rig = full();
     let before = rig.durable();
     rig.disk.set_capacity(Some(0));
@@ -78,7 +78,7 @@ fn a_refused_frame_waits_for_room_and_is_whole_or_torn_meanwhile() {
 }
 
 #[test]
-fn a_server_ends_in_order_while_a_frame_waits_for_room() {
+fn a_server_shuts_down_cleanly_while_a_frame_waits_for_disk_space() {
     let mut rig = full();
     let before = rig.durable();
     rig.disk.set_capacity(Some(0));
@@ -93,7 +93,7 @@ fn a_server_ends_in_order_while_a_frame_waits_for_room() {
 
 /// To free space, the core gives up the state that a leader's snapshot replaced, and the log kept for other servers.
 #[test]
-fn what_is_kept_goes_while_a_frame_waits_for_room() {
+fn kept_files_are_removed_while_a_frame_waits_for_disk_space() {
     let mut rig = Rig::new(Options { snapshots_retained: 1, ..options() });
     rig.append(30);
     rig.settle();

@@ -42,18 +42,18 @@ fn fill(rig: &mut Rig) -> u32 {
         tick(rig);
         // Check that the granted space fits another batch of 3 records, which costs less than 8 KiB.
         if rig.cost + (8 << 10) > rig.room().0 {
-            assert!(rig.room().1, "there is room for more, and it is not told");
+            assert!(rig.room().1, "space is available but was not granted");
             return batches;
         }
         rig.append(3);
         rig.settle();
-        assert_eq!(rig.durable(), rig.next - 1, "what was admitted was written");
+        assert_eq!(rig.durable(), rig.next - 1, "all admitted records were written");
         batches += 1;
     }
 }
 
 #[test]
-fn a_small_disk_is_used_in_short_segments_and_again_when_old_ones_are_purged() {
+fn a_small_disk_gets_short_segments_and_purged_space_is_reused() {
     let mut rig = on_disk_of(400 << 10);
     assert!(fill(&mut rig) > 20);
     assert!(segments(&rig).len() > 4, "{:?}", segments(&rig));
@@ -68,10 +68,10 @@ fn a_small_disk_is_used_in_short_segments_and_again_when_old_ones_are_purged() {
         rig.core.handle(Command::Snapshot(Box::new(Numbers { zxid, given: zxid.0 - 10 })));
         rig.settle();
     }
-    assert!(fill(&mut rig) > 10, "what the snapshots made superfluous is used again");
+    assert!(fill(&mut rig) > 10, "space purged after the snapshots is reused");
     rig.disk.set_capacity(None);
     fill_segments(&mut rig);
-    assert!(segments(&rig).contains(&(1 << 20)), "with room, segments have their full length again");
+    assert!(segments(&rig).contains(&(1 << 20)), "with enough space, segments have their full length again");
 }
 
 fn fill_segments(rig: &mut Rig) {
@@ -82,7 +82,7 @@ fn fill_segments(rig: &mut Rig) {
 }
 
 #[test]
-fn room_for_a_usual_record_is_told_however_short_the_segments_are() {
+fn space_for_a_typical_record_is_granted_however_short_the_segments_are() {
     for capacity in (100..500).step_by(7) {
         let mut rig = on_disk_of(capacity << 10);
         loop {
@@ -113,12 +113,12 @@ fn a_record_that_is_longer_than_usual_gets_a_segment_that_is_long_enough() {
     let before = rig.durable();
     (0..4).for_each(|_| append_one(&mut rig, 60_000));
     (0..5).for_each(|_| tick(&mut rig));
-    assert!(rig.durable() < rig.next - 1 && !rig.core.has_ended(), "it waits for room");
+    assert!(rig.durable() < rig.next - 1 && !rig.core.has_ended(), "the log waits for disk space");
     let mut closing = Rig::over(rig.disk.restart(), short());
     (0..4).for_each(|_| append_one(&mut closing, 60_000));
     closing.core.handle(Command::Close);
     (0..5).for_each(|_| tick(&mut closing));
-    assert_eq!(closing.reports.last(), Some(&Report::Closed), "a server can end meanwhile");
+    assert_eq!(closing.reports.last(), Some(&Report::Closed), "a server can shut down meanwhile");
     rig.disk.set_capacity(None);
     tick(&mut rig);
     assert_eq!(rig.durable(), rig.next - 1);

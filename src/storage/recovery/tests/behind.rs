@@ -48,7 +48,7 @@ fn mixed(log: &Files, snapshots: &Files) -> SimDisk {
 /// znodes. Only the first start may find that the log ends before the snapshot.
 fn go_on(disk: &mut SimDisk, expected: &[String]) {
     for start in 0..3 {
-        let found = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).expect("it starts");
+        let found = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).expect("recovery succeeds");
         let Recovered { mut tree, log, .. } = found;
         assert_eq!(log.repairs.behind_snapshot.is_some(), start == 0, "start {start}");
         assert_eq!(contents(tree.view()).len(), expected.len() + start);
@@ -65,7 +65,7 @@ fn go_on(disk: &mut SimDisk, expected: &[String]) {
 }
 
 #[test]
-fn a_log_that_ends_before_the_newest_snapshot_goes_on_behind_it() {
+fn a_log_that_ends_before_the_newest_snapshot_continues_after_the_snapshot() {
     let states = history();
     // The log ends within the first segment, at the end of a segment, or after an older snapshot.
     for moment in [1, 2, 49, 50, 51, 99, 120, 149, 199] {
@@ -82,17 +82,17 @@ fn survives_a_power_cut_while_the_new_log_is_created() {
     let old = mixed(&states[&120].0, &states[&200].0);
     for operations in 0.. {
         let mut disk = old.restart();
-        let found = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).expect("it starts");
+        let found = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).expect("recovery succeeds");
         disk.cut_power_after(disk.operations() + operations);
         let opened = LogCore::open(&mut disk, how(), &found.log, 77);
         for seed in 0..8 {
             let mut image = disk.crash_image(seed);
             let again = recover(&mut image, &Options::default(), &mut |_| {})
-                .unwrap_or_else(|error| panic!("power off behind {operations} operations, image {seed}: {error}"));
+                .unwrap_or_else(|error| panic!("power off after {operations} operations, image {seed}: {error}"));
             assert_eq!(contents(again.tree.view()), states[&200].1);
             // Simulator seed 11467: a partly written new segment made the next start fail.
             LogCore::open(&mut image, how(), &again.log, 77)
-                .unwrap_or_else(|error| panic!("power off behind {operations} operations, image {seed}: {error}"));
+                .unwrap_or_else(|error| panic!("power off after {operations} operations, image {seed}: {error}"));
         }
         if opened.is_ok() {
             assert!(operations > 5, "it takes more than {operations} operations");
@@ -104,7 +104,7 @@ fn survives_a_power_cut_while_the_new_log_is_created() {
 /// If the log ends before the snapshot, the server may have lost acknowledged writes. So no election may count its
 /// vote, even if the power fails at any point during the repair.
 #[test]
-fn a_member_is_in_doubt_behind_a_snapshot() {
+fn a_member_whose_log_ends_before_its_snapshot_is_in_doubt() {
     let states = history();
     let member = Options { is_member: true, ..Options::default() };
     // Test with an older copy of the log, and with no log.
@@ -116,13 +116,13 @@ fn a_member_is_in_doubt_behind_a_snapshot() {
 fn stays_in_doubt(old: &SimDisk, member: &Options) {
     for operations in 0.. {
         let mut disk = old.restart();
-        let found = recover(&mut disk.clone(), member, &mut |_| {}).expect("it starts");
+        let found = recover(&mut disk.clone(), member, &mut |_| {}).expect("recovery succeeds");
         assert!(found.epochs.in_doubt);
         disk.cut_power_after(disk.operations() + operations);
         let opened = LogCore::open(&mut disk, how(), &found.log, 77);
         for seed in 0..8 {
-            let again = recover(&mut disk.crash_image(seed), member, &mut |_| {}).expect("it starts again");
-            assert!(again.epochs.in_doubt, "power off behind {operations} operations, image {seed}");
+            let again = recover(&mut disk.crash_image(seed), member, &mut |_| {}).expect("recovery succeeds again");
+            assert!(again.epochs.in_doubt, "power off after {operations} operations, image {seed}");
         }
         if opened.is_ok() {
             return;
@@ -131,7 +131,7 @@ fn stays_in_doubt(old: &SimDisk, member: &Options) {
 }
 
 #[test]
-fn a_segment_that_was_cut_off_counts_as_far_as_it_goes() {
+fn a_truncated_segment_is_accepted_only_if_a_snapshot_covers_the_lost_records() {
     let states = history();
     let last = states[&199]
         .0
@@ -147,7 +147,7 @@ fn a_segment_that_was_cut_off_counts_as_far_as_it_goes() {
         };
         go_on(&mut cut(200), &states[&200].1);
         // The snapshot at 150 does not cover the records that were cut off, so recovery must report data loss.
-        let error = recover(&mut cut(150), &Options::default(), &mut |_| {}).err().expect("a loss");
+        let error = recover(&mut cut(150), &Options::default(), &mut |_| {}).err().expect("data loss");
         assert!(matches!(&error, StorageError::Damaged { file, .. } if *file == last), "{error}");
     }
 }
@@ -161,11 +161,11 @@ fn a_gap_between_the_snapshots_and_the_log_is_an_error() {
     // The log was purged up to a snapshot that is newer than those in this directory.
     let disk = mixed(files, &states[&50].0);
     segments[..5].iter().for_each(|sequence| disk.lose(&segment_name(*sequence)));
-    let error = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).err().expect("a loss").to_string();
+    let error = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).err().expect("data loss").to_string();
     assert!(error.contains("the newest snapshot is 0x32") && error.contains("are lost"), "{error}");
     // A segment in the middle of the log is missing.
     let disk = mixed(files, &states[&0].0);
     disk.lose(&segment_name(segments[1]));
-    let error = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).err().expect("a loss");
+    let error = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).err().expect("data loss");
     assert!(matches!(&error, StorageError::Missing { file, .. } if *file == segment_name(segments[1])), "{error}");
 }

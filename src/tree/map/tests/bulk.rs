@@ -56,9 +56,9 @@ fn build<const HASH: u8>(
     let families: Vec<(&str, Map<Name<HASH>>)> =
         places.into_iter().map(|(path, places)| (path, names.take_map(places, &mut scratch))).collect();
     names.finish(heap);
-    let mut map = items.into_map(heap).unwrap_or_else(|twice| panic!("{} is there once", twice.path));
+    let mut map = items.into_map(heap).unwrap_or_else(|twice| panic!("false duplicate: {}", twice.path));
     for (path, family) in families {
-        map.get_mut(heap, path).expect("it is there").names = family;
+        map.get_mut(heap, path).expect("the entry exists").names = family;
     }
     map
 }
@@ -92,7 +92,7 @@ fn bulk_test<const HASH: u8>(seed: u64, keys: u64) {
         for path in &order {
             let (value, names) = &model[path];
             assert!(!other.map.insert(&mut other.heap, item(&other.count, path, *value)));
-            let entry = other.map.get_mut(&mut other.heap, path).expect("just put in");
+            let entry = other.map.get_mut(&mut other.heap, path).expect("just inserted");
             for &some in names {
                 assert!(!entry.names.insert(&mut other.heap, name(&other.count, some)));
             }
@@ -134,7 +134,7 @@ fn bulk_test<const HASH: u8>(seed: u64, keys: u64) {
 }
 
 #[test]
-fn built_at_once_is_as_built_one_by_one() {
+fn a_bulk_build_matches_individual_inserts() {
     for (seed, keys) in [(1, 0), (2, 1), (3, 2), (4, 33)] {
         bulk_test::<GOOD>(seed, keys);
     }
@@ -145,7 +145,7 @@ fn built_at_once_is_as_built_one_by_one() {
 }
 
 #[test]
-fn colliding_and_deep_maps_are_built_at_once_too() {
+fn a_bulk_build_handles_colliding_hashes_and_deep_tries() {
     for (seed, keys) in [(1, 2), (2, 40), (3, if cfg!(miri) { 80 } else { 300 })] {
         bulk_test::<COLLIDING>(seed, keys);
         bulk_test::<DEEP>(seed, keys);
@@ -153,7 +153,7 @@ fn colliding_and_deep_maps_are_built_at_once_too() {
 }
 
 #[test]
-fn a_key_that_is_there_twice_is_told_and_all_is_dropped() {
+fn a_duplicate_key_is_reported_and_all_entries_are_dropped() {
     fn twice<const HASH: u8>() {
         let count = Arc::new(AtomicU64::new(0));
         let mut heap = Heap::new(5);
@@ -161,7 +161,7 @@ fn a_key_that_is_there_twice_is_told_and_all_is_dropped() {
             let mut leaves = Leaves::<Item<HASH>>::new(5);
             (0..100).for_each(|number| leaves.push(item(&count, &format!("/{number}"), number)));
             leaves.push(item(&count, &format!("/{at}"), 7));
-            let twice = leaves.into_map(&mut heap).expect_err("one is there twice");
+            let twice = leaves.into_map(&mut heap).expect_err("one key is a duplicate");
             assert_eq!(*twice.path, *format!("/{at}"));
         }
         assert_eq!(count.load(Ordering::Relaxed), 0, "entries that were never dropped");
@@ -173,7 +173,7 @@ fn a_key_that_is_there_twice_is_told_and_all_is_dropped() {
 }
 
 #[test]
-fn entries_that_no_map_took_are_dropped() {
+fn entries_not_added_to_a_map_are_dropped() {
     let count = Arc::new(AtomicU64::new(0));
     let mut heap = Heap::new(5);
     let mut leaves = Leaves::<Name<GOOD>>::new(5);

@@ -23,11 +23,11 @@ impl<const HASH: u8> Walk<HASH> {
         let mut iter = self.map.iter_from(&self.cursor);
         for _ in 0..entries {
             let Some(item) = iter.next() else {
-                assert!(self.model.is_empty(), "the walk has left something out");
+                assert!(self.model.is_empty(), "the walk skipped entries");
                 return true;
             };
             check_item(item, seed, &mut BTreeSet::new());
-            let (value, names) = self.model.remove(&*item.path).expect("an entry that is not there, or comes twice");
+            let (value, names) = self.model.remove(&*item.path).expect("unknown or duplicate entry");
             assert_eq!((item.value, item.names.len()), (value, names.len()), "{}", item.path);
         }
         self.cursor = iter.cursor();
@@ -73,7 +73,7 @@ fn walk_test<const HASH: u8>(seed: u64, rounds: usize, keys: u64) {
 }
 
 #[test]
-fn a_walk_sees_its_version_whole_while_parts_of_it_are_freed() {
+fn a_walk_sees_its_whole_version_while_visited_parts_are_freed() {
     for seed in 0..20 {
         println!("seed {seed}");
         walk_test::<GOOD>(seed, 200, 20);
@@ -84,7 +84,7 @@ fn a_walk_sees_its_version_whole_while_parts_of_it_are_freed() {
 }
 
 #[test]
-fn what_a_walk_has_passed_is_freed_when_it_is_replaced() {
+fn replaced_nodes_are_freed_once_the_walk_has_passed_them() {
     const ENTRIES: u64 = 20_000;
     let mut world = World::<GOOD>::new(1);
     let replace_all = |world: &mut World<GOOD>| {
@@ -96,7 +96,7 @@ fn what_a_walk_has_passed_is_freed_when_it_is_replaced() {
     };
     replace_all(&mut world);
     world.cut();
-    let mut walk = world.held.pop().expect("it was just cut");
+    let mut walk = world.held.pop().expect("a version was just cut");
     walk.model.clear();
     replace_all(&mut world);
     let all = world.heap.stats().retired_nodes;
@@ -105,9 +105,9 @@ fn what_a_walk_has_passed_is_freed_when_it_is_replaced() {
     walk.pin.give_up(iter.passed());
     world.heap.reclaim();
     let half = world.heap.stats().retired_nodes;
-    assert!(half.abs_diff(all / 2) < all / 50, "{half} nodes of {all} are left of half a version");
+    assert!(half.abs_diff(all / 2) < all / 50, "{half} of {all} nodes remain after half of the walk");
     replace_all(&mut world);
-    assert_eq!(world.heap.stats().retired_nodes, half, "nothing that was made later is kept for it");
+    assert_eq!(world.heap.stats().retired_nodes, half, "the walk retains no newer nodes");
     drop(walk);
     world.end();
 }

@@ -34,14 +34,14 @@ fn sending_snapshot() -> (Leader, History) {
 }
 
 #[test]
-fn what_was_committed_meanwhile_comes_from_the_log_then_from_memory_then_live() {
+fn commits_during_catch_up_are_sent_from_the_log_then_from_memory_then_live() {
     let (mut leader, mut history) = sending_snapshot();
     assert_eq!(leader.log_needed(), Some(zxid(4, 7)));
     (1..=5).for_each(|counter| commit(&mut leader, &mut history, counter));
     leader.sent(NOW, B, &history);
     let log = LeaderAction::SendLog { link: B, after: zxid(4, 7), through: zxid(5, 5) };
     assert_eq!(actions(&mut leader), [log, LeaderAction::TellWhenSent { link: B }]);
-    assert_eq!(leader.log_needed(), Some(zxid(4, 7)), "the log is being read after this");
+    assert_eq!(leader.log_needed(), Some(zxid(4, 7)), "the log is still needed after this zxid");
 
     (6..=7).for_each(|counter| commit(&mut leader, &mut history, counter));
     leader.sent(NOW, B, &history);
@@ -55,7 +55,7 @@ fn what_was_committed_meanwhile_comes_from_the_log_then_from_memory_then_live() 
     leader.sent(NOW, B, &history);
     let caused = actions(&mut leader);
     let rest = [PacketType::PROPOSAL, PacketType::COMMIT, PacketType::NEWLEADER, PacketType::PROPOSAL];
-    assert_eq!(kinds(&caused, B), rest, "the last piece, then what is proposed");
+    assert_eq!(kinds(&caused, B), rest, "the last piece, then uncommitted proposals");
     assert!(matches!(caused.last(), Some(LeaderAction::Send { packet, .. }) if packet.zxid == proposed));
     assert_eq!(leader.log_needed(), None);
     propose(&mut leader, 9);
@@ -65,7 +65,7 @@ fn what_was_committed_meanwhile_comes_from_the_log_then_from_memory_then_live() 
 /// A quorum of followers can commit records before they are durable in the leader's own log. The leader must wait until
 /// they are durable before it reads them from that log for a learner.
 #[test]
-fn only_what_is_durable_is_read_from_the_log() {
+fn only_durable_records_are_read_from_the_log() {
     let (mut leader, mut history) = sending_snapshot();
     // Mark five proposals as committed, as if followers had acknowledged them before this server's disk.
     let zxids: Vec<_> = (1..=5).map(|counter| propose(&mut leader, counter)).collect();
@@ -76,7 +76,7 @@ fn only_what_is_durable_is_read_from_the_log() {
     leader.outstanding.clear();
     actions(&mut leader);
     leader.sent(NOW, B, &history);
-    assert_eq!(actions(&mut leader), [], "nothing of it is durable here");
+    assert_eq!(actions(&mut leader), [], "no record is durable on the leader yet");
     leader.look_into_log(&history);
     assert_eq!(actions(&mut leader), []);
     leader.durable(zxids[1]);
@@ -104,11 +104,11 @@ fn nothing_is_sent_while_a_learner_installs_its_state() {
     assert_eq!(leader.log_needed(), Some(zxid(4, 7)));
     let log = LeaderAction::SendLog { link: B, after: zxid(4, 7), through: zxid(5, 5) };
     assert_eq!(sign(&mut leader, NOW, zxid(4, 7), &history), [log, LeaderAction::TellWhenSent { link: B }]);
-    assert_eq!(sign(&mut leader, NOW, zxid(4, 7), &history), [], "the log is on its way");
+    assert_eq!(sign(&mut leader, NOW, zxid(4, 7), &history), [], "the log is already being sent");
 }
 
 #[test]
-fn a_small_state_may_be_installed_before_the_leader_hears_that_it_has_left() {
+fn a_small_snapshot_may_be_installed_before_it_is_reported_as_sent() {
     let (mut leader, history) = sending_snapshot();
     assert_eq!(sign(&mut leader, NOW, INSTALLING, &history), []);
     assert_eq!(sign(&mut leader, NOW, zxid(4, 7), &history), []);
@@ -117,7 +117,7 @@ fn a_small_state_may_be_installed_before_the_leader_hears_that_it_has_left() {
 }
 
 #[test]
-fn a_learner_that_installs_is_not_late() {
+fn a_learner_does_not_time_out_while_it_installs_a_snapshot() {
     let (mut leader, history) = sending_snapshot();
     leader.next_half_tick = None;
     sign(&mut leader, NOW, INSTALLING, &history);

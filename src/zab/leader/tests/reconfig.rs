@@ -78,7 +78,7 @@ fn zk1783_the_first_configuration_gets_the_epochs_version_when_it_is_established
 }
 
 #[test]
-fn while_a_newer_configuration_is_pending_both_have_to_agree() {
+fn a_pending_configuration_requires_quorums_of_both_configurations() {
     let text = "server.1=a:1:2\nserver.3=c:1:2\nserver.5=e:1:2\nversion=400000006";
     let mut leader = Leader::new(changing(Some(text)), NOW, Epoch(4), Epoch(4), zxid(4, 7));
     leader.link_opened(NOW, A);
@@ -88,7 +88,7 @@ fn while_a_newer_configuration_is_pending_both_have_to_agree() {
 }
 
 #[test]
-fn an_observer_that_is_to_vote_counts_where_a_term_begins() {
+fn an_observer_with_a_pending_promotion_counts_towards_establishing_the_leader() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=400000006";
     let mut leader = Leader::new(changing(Some(text)), NOW, Epoch(4), Epoch(4), zxid(4, 7));
     let learners = [(A, follower_info(2, 4)), (C, info(PacketType::OBSERVERINFO, 4, 4))];
@@ -114,7 +114,7 @@ fn an_observer_that_is_to_vote_counts_where_a_term_begins() {
 
 /// A voter that connects as an observer does not count towards the quorum that chooses the epoch.
 #[test]
-fn a_voter_that_observes_does_not_count() {
+fn a_voter_that_connects_as_an_observer_does_not_count() {
     let mut leader = Leader::new(changing(None), NOW, Epoch(4), Epoch(4), zxid(4, 7));
     leader.link_opened(NOW, A);
     feed(&mut leader, A, info(PacketType::OBSERVERINFO, 2, 4));
@@ -125,7 +125,7 @@ fn a_voter_that_observes_does_not_count() {
 /// an epoch from before the wipe. The leader must choose a higher epoch. Otherwise every new configuration would get a
 /// lower version than the existing one, and would be ignored.
 #[test]
-fn the_epoch_is_beyond_the_newest_configuration() {
+fn the_new_epoch_exceeds_the_epoch_of_the_newest_configuration() {
     for (version, epoch) in [("900000003", 10), ("300000003", 5), ("7ffffffd00000000", 5), ("-5", 5)] {
         let text = format!("server.1=a:1:2\nserver.2=b:1:2\nversion={version}");
         let membership = Arc::new(Membership::parse_text(&text).unwrap());
@@ -135,7 +135,7 @@ fn the_epoch_is_beyond_the_newest_configuration() {
 }
 
 #[test]
-fn zk1324_a_new_leader_completes_what_its_predecessor_proposed() {
+fn zk1324_a_new_leader_completes_its_predecessors_reconfiguration() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.5=e:1:2\nversion=400000006";
     let mut leader = Leader::new(changing(Some(text)), NOW, Epoch(4), Epoch(4), zxid(4, 7));
     leader.link_opened(NOW, A);
@@ -167,8 +167,8 @@ fn a_new_leader_that_its_predecessor_removed_hands_over_at_once() {
     let caused = feed(&mut leader, B, ack(START));
     assert_eq!(caused[0], activate(&Arc::new(Membership::parse_text(text).unwrap()), 2));
     let is_established = caused.iter().any(|action| matches!(action, LeaderAction::Established { .. }));
-    assert!(!is_established, "it serves nobody: {caused:?}");
-    assert_eq!(kinds(&caused, A), [PacketType::UPTODATE], "they hear what holds, and look for another leader");
+    assert!(!is_established, "a removed leader must not serve clients: {caused:?}");
+    assert_eq!(kinds(&caused, A), [PacketType::UPTODATE], "UPTODATE activates the new configuration");
     leader.link_closed(A);
     assert_eq!(actions(&mut leader), []);
     leader.link_closed(B);
@@ -176,7 +176,7 @@ fn a_new_leader_that_its_predecessor_removed_hands_over_at_once() {
 }
 
 #[test]
-fn a_reconfiguration_needs_both_quorums_and_what_is_before_it_only_one() {
+fn a_reconfiguration_needs_both_quorums_and_earlier_proposals_only_the_old_one() {
     let mut leader = leading();
     propose(&mut leader, 1);
     let made = reconfigure(&mut leader, "server.1=a:1:2\nserver.4=d:1:2\nserver.5=e:1:2", 2);
@@ -212,7 +212,7 @@ fn a_reconfiguration_needs_both_quorums_and_what_is_before_it_only_one() {
 /// Simulator seed 1319: a learner joined while a reconfiguration was uncommitted. It activated the new configuration
 /// before a quorum of the previous one had acknowledged it.
 #[test]
-fn who_joins_while_a_reconfiguration_waits_is_told_what_holds_and_then_what_is_proposed() {
+fn a_learner_joining_mid_reconfiguration_gets_the_active_configuration_then_the_proposals() {
     let mut leader = leading();
     propose(&mut leader, 1);
     reconfigure(&mut leader, "server.1=a:1:2\nserver.4=d:1:2\nserver.5=e:1:2", 2);
@@ -241,7 +241,7 @@ fn who_joins_while_a_reconfiguration_waits_is_told_what_holds_and_then_what_is_p
 }
 
 #[test]
-fn behind_a_reconfiguration_the_new_quorum_is_enough() {
+fn after_a_reconfiguration_the_new_quorum_is_enough() {
     let mut leader = leading();
     reconfigure(&mut leader, "server.1=a:1:2\nserver.2=b:1:2", 1);
     all_acknowledge(&mut leader, &[A], 1);
@@ -254,7 +254,7 @@ fn behind_a_reconfiguration_the_new_quorum_is_enough() {
 /// The client's `reconfig` succeeds only after a quorum has saved the configuration, because success promises that the
 /// new members can start without the old ones.
 #[test]
-fn a_reconfiguration_is_saved_when_a_quorum_has_answered_a_ping_behind_it() {
+fn a_reconfiguration_is_saved_when_a_quorum_has_answered_a_later_ping() {
     let mut leader = leading();
     let pong = |leader: &mut Leader, link: LinkId| feed(leader, link, packet(PacketType::PING, START));
     // A ping round that began before the activation does not show that the configuration is saved.
@@ -265,7 +265,7 @@ fn a_reconfiguration_is_saved_when_a_quorum_has_answered_a_ping_behind_it() {
     assert_eq!(pong(&mut leader, A), []);
     assert_eq!(pong(&mut leader, C), [], "an observer");
     assert_eq!(pong(&mut leader, A), [LeaderAction::Saved]);
-    assert_eq!(pong(&mut leader, B), [], "told once");
+    assert_eq!(pong(&mut leader, B), [], "Saved is reported only once");
 }
 
 /// Seed 1482 of the simulator: the leader counted itself among the servers that had saved a new configuration, although
@@ -285,7 +285,7 @@ fn a_learner_that_asks_whether_a_reconfiguration_is_saved_waits_for_the_leaders_
 }
 
 #[test]
-fn a_leader_that_is_removed_names_who_has_most_and_waits_until_all_have_gone() {
+fn a_removed_leader_designates_the_most_current_follower_and_waits_for_learners_to_leave() {
     let mut leader = leading();
     let made = reconfigure(&mut leader, "server.2=b:1:2\nserver.3=c:1:2", 1);
     propose(&mut leader, 2);
@@ -309,7 +309,7 @@ fn a_leader_that_is_removed_names_who_has_most_and_waits_until_all_have_gone() {
 }
 
 #[test]
-fn a_leader_that_is_removed_goes_even_if_not_all_do() {
+fn a_removed_leader_steps_down_even_if_learners_stay_connected() {
     let mut leader = leading();
     reconfigure(&mut leader, "server.2=b:1:2\nserver.3=c:1:2", 1);
     all_acknowledge(&mut leader, &[A, B], 1);
@@ -324,13 +324,13 @@ fn a_leader_that_is_removed_goes_even_if_not_all_do() {
     }
     assert_eq!(leader.phase(), LeaderPhase::Dead);
     let limit = Duration::from_millis(2000 * 7);
-    assert!(now.since(NOW) <= limit, "soon behind syncLimit, not {:?}", now.since(NOW));
+    assert!(now.since(NOW) <= limit, "expected a step-down soon after syncLimit, took {:?}", now.since(NOW));
 }
 
 /// Strimzi issue 8675: host names are compared without resolving them. A leader that mistook itself for another server
 /// would never commit again.
 #[test]
-fn strimzi8675_a_leader_stays_where_it_votes_at_the_same_place() {
+fn strimzi8675_a_leader_keeps_leading_if_it_stays_a_voter_at_the_same_quorum_address() {
     for (text, designated) in [
         ("server.1=a:1:2\nserver.2=b:1:2", 1),
         // Learners connect to the quorum address, so the election and client addresses do not matter.
@@ -350,7 +350,7 @@ fn strimzi8675_a_leader_stays_where_it_votes_at_the_same_place() {
 }
 
 #[test]
-fn a_leader_without_a_quorum_of_both_steps_down() {
+fn a_leader_without_a_quorum_of_both_configurations_steps_down() {
     let mut leader = leading();
     reconfigure(&mut leader, "server.1=a:1:2\nserver.4=d:1:2\nserver.5=e:1:2\nserver.6=f:1:2\nserver.7=g:1:2", 1);
     let mut now = NOW;
@@ -370,7 +370,7 @@ fn a_leader_without_a_quorum_of_both_steps_down() {
 }
 
 #[test]
-fn who_is_synced_follows_with_a_vote_and_is_alive() {
+fn only_connected_up_to_date_followers_count_as_synced() {
     let mut leader = leading();
     let synced: BTreeSet<_> = leader.synced().collect();
     assert_eq!(synced, BTreeSet::from([1, 2, 3].map(ServerId)), "an observer acknowledges nothing");
@@ -392,7 +392,7 @@ fn who_is_synced_follows_with_a_vote_and_is_alive() {
 
 #[test]
 #[should_panic(expected = "while another is under way")]
-fn one_at_a_time() {
+fn a_second_concurrent_reconfiguration_panics() {
     let mut leader = leading();
     reconfigure(&mut leader, "server.1=a:1:2\nserver.5=e:1:2", 1);
     reconfigure(&mut leader, "server.1=a:1:2", 2);

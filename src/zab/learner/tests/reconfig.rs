@@ -19,7 +19,7 @@ fn to_lead(leader: i64) -> Bytes {
 }
 
 #[test]
-fn a_configuration_is_seen_before_it_is_logged_and_holds_with_its_commit() {
+fn a_configuration_is_seen_before_it_is_logged_and_activated_on_commit() {
     let (record, text) = reconfiguration(zxid(5, 1));
     let seen = LearnerAction::ConfigurationSeen { text: text.clone(), is_awaited: false };
     let activated = LearnerAction::ConfigurationActivated { text: text.clone(), designated: Some(ServerId(3)) };
@@ -43,7 +43,7 @@ fn a_configuration_is_seen_before_it_is_logged_and_holds_with_its_commit() {
 }
 
 #[test]
-fn what_new_leader_brought_holds_with_uptodate_and_what_came_later_behind_it() {
+fn uptodate_activates_the_new_leader_configuration_before_later_ones() {
     let mut learner = in_diff(false);
     let text = Bytes::from_static(b"server.1=a:1:2\nserver.2=b:1:2\nversion=400000006");
     feed(&mut learner, [QuorumPacket::with_data(PacketType::NEWLEADER, START, text.clone())]);
@@ -71,7 +71,7 @@ fn what_new_leader_brought_holds_with_uptodate_and_what_came_later_behind_it() {
 /// An Apache leader's NEWLEADER can carry a configuration that was proposed in its own term and is not committed yet.
 /// Simulator seed 1319 found this case with a leader that behaved the same way.
 #[test]
-fn what_new_leader_brought_and_is_only_proposed_does_not_hold_with_uptodate() {
+fn uptodate_does_not_activate_an_uncommitted_new_leader_configuration() {
     let (record, text) = reconfiguration(zxid(5, 2));
     let proposal = QuorumPacket::with_data(PacketType::PROPOSAL, zxid(5, 2), record);
     let first = QuorumPacket::with_data(PacketType::PROPOSAL, zxid(5, 1), reconfiguration(zxid(5, 1)).0);

@@ -95,7 +95,7 @@ fn a_member_stops_before_the_missing_end_of_an_epoch() {
 }
 
 #[test]
-fn wrong_digests_in_a_complete_log_cost_neither_data_nor_vote() {
+fn wrong_digests_in_a_complete_log_lose_no_data_and_the_member_keeps_its_vote() {
     let mut history = History::new();
     history.log(1, 1..=3).digest_error = 1;
     assert_eq!(history.log(1, 4..=5).as_member(), (zxid(1, 5), true));
@@ -165,7 +165,7 @@ fn a_cut_prefers_a_snapshot_without_later_changes() {
     let found = history.log(1, 5..=6).snapshot(zxid(1, 3)).found(Damage::CutAt(cut));
     assert_eq!((digest(&found), found.dropped, found.doubts.len()), (expected, 2, 0));
     history.files.remove("snapshot.0");
-    assert_eq!(history.found(Damage::CutAt(cut)).doubts.len(), 1, "only the fuzzy one is left");
+    assert_eq!(history.found(Damage::CutAt(cut)).doubts.len(), 1, "only the fuzzy snapshot is left");
     let (cut, oldest) = (zxid(1, 2), zxid(1, 3));
     assert_eq!(read_files(&history.files, Damage::CutAt(cut)).err(), Some(ReadError::CutTooEarly { cut, oldest }));
 }
