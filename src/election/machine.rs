@@ -215,7 +215,7 @@ impl Election {
             actions: VecDeque::new(),
             options,
         };
-        election.adopt(Arc::clone(&election.options.membership), None);
+        _ = election.adopt(Arc::clone(&election.options.membership), None);
         election
     }
 

@@ -26,7 +26,7 @@ pub type Events = u128;
 
 /// The positions of `events` in their burst, in order.
 pub fn positions(mut events: Events) -> impl Iterator<Item = usize> {
-    std::iter::from_fn(move || {
+    iter::from_fn(move || {
         let at = (events != 0).then(|| events.trailing_zeros() as usize)?;
         events &= events - 1;
         Some(at)
