@@ -14,11 +14,11 @@ use std::fmt;
 pub struct Zxid(pub i64);
 
 impl Zxid {
-    /// Before the first transaction.
+    /// The zxid before the first transaction.
     pub const ZERO: Self = Self(0);
-    /// Later than every transaction.
+    /// A zxid that is greater than that of any transaction.
     pub const MAX: Self = Self(i64::MAX);
-    /// The last counter of an epoch: after it the leader must step down (ZOOKEEPER-1277).
+    /// The highest counter in an epoch. A leader that has used it must step down (ZOOKEEPER-1277).
     pub const COUNTER_MAX: u32 = u32::MAX;
 
     /// The zxid of `counter` in `epoch`.
@@ -26,7 +26,7 @@ impl Zxid {
         Self(((epoch.0 as i64) << 32) | counter as i64)
     }
 
-    /// The epoch in which it was proposed.
+    /// The epoch in which the transaction was proposed.
     pub const fn epoch(self) -> Epoch {
         Epoch((self.0 >> 32) as u32)
     }
@@ -94,7 +94,7 @@ impl Epoch {
 pub struct HistoryId(pub u64);
 
 impl HistoryId {
-    /// Unknown: the history is from one of Apache's servers or an earlier release.
+    /// Stands for a history without a known id. Such a history comes from an Apache server or an earlier release.
     pub const UNKNOWN: Self = Self(0);
 
     const BEGINNING_TAG: u64 = 0xe5;
@@ -116,8 +116,9 @@ impl HistoryId {
     /// Returns a member's history id after the admin command `restore`. `self` is the id before the restore, and `hash`
     /// is the hash of the snapshot file. All members compute the same id without communicating.
     ///
-    /// The same file may be restored twice, so the current history may already have begun with that file. If the tree
-    /// `has_changed` since then, the id must change. Otherwise the member would get those changes back from its leader.
+    /// The same file may be restored twice, so the current history may already have begun with that file. `has_changed`
+    /// says whether the tree has changed since that first restore. If it has, the id must change too. With the old id,
+    /// the member would get those changes back from its leader.
     ///
     /// If the tree has not changed, the id stays the same. This matters when the operator restores the members one by
     /// one. The last member may already have received the new id from the others, and its own restore must not change

@@ -1,5 +1,5 @@
-//! Time as plain numbers, so that no state machine can read a clock. The I/O layer reads the clock and passes the time
-//! in.
+//! Represents time as plain numbers. The state machines never read a clock: the I/O layer reads it and passes the time
+//! to them.
 //!
 //! The two types must not be mixed. [`Instant`] is monotonic and measures durations. [`WallTime`] is stored in a
 //! znode's `ctime` and `mtime`, and may jump.

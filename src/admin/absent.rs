@@ -22,7 +22,7 @@ pub(super) const COUNTERS: &[&str] = &[
     "throttled_ops",
 ];
 
-/// Apache's summaries without percentiles that this server always reports as zero.
+/// Apache's summary metrics that have no percentiles. This server always reports the ones listed here as zero.
 pub(super) const SUMMARIES: &[&str] = &[
     "commit_commit_proc_req_queued",
     "commit_process_time",

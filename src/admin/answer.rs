@@ -75,7 +75,8 @@ pub fn answer_not_serving(word: Word, status: &Status) -> String {
     }
 }
 
-/// The response while the server is serving requests. The connection is closed afterwards.
+/// Formats the response to a four-letter command, for a server that is serving requests. The connection is closed after
+/// the response.
 pub fn answer(word: Word, status: &Status) -> String {
     let mut text = String::new();
     let out = &mut text;
@@ -415,7 +416,8 @@ fn summary_with_percentiles(out: &mut String, name: &str, values: &Histogram) {
     }
 }
 
-/// Prints a latency that Apache does not have, in microseconds: its average, three percentiles, maximum and count.
+/// Prints a latency metric that Apache does not report. The output has the average, three percentiles and the maximum,
+/// in microseconds, and the count.
 fn microseconds(out: &mut String, name: std::fmt::Arguments<'_>, values: Option<&Histogram>) {
     let tally = values.map_or_else(Tally::default, |values| *values.tally());
     put(out, format_args!("zk_{name}_avg\t{}\n", java::average(tally.sum, tally.count)));

@@ -4,7 +4,7 @@
 use super::four_letter::Word;
 use super::json::{Fields, Json, fields};
 
-/// The error of a server that is starting, stopping or without a leader.
+/// The error message that a server returns while it is starting, is stopping or has no leader.
 pub const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 
 macro_rules! commands {
@@ -27,15 +27,15 @@ macro_rules! commands {
                 }
             }
 
-            /// The primary name.
+            /// The command's primary name, as opposed to an alias.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$command => $name,)*
                 }
             }
 
-            /// The four-letter command that is used to collect the status for this admin command. Its side effect
-            /// applies too: for example, `stat_reset` uses `srst`, which resets the statistics.
+            /// The four-letter command that collects the status for this admin command. Any side effect of the
+            /// four-letter command also happens. For example, `stat_reset` uses `srst`, which resets the statistics.
             pub const fn word(self) -> Word {
                 match self {
                     $(Self::$command => Word::$word,)*

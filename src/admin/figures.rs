@@ -42,7 +42,7 @@ names! {
         SyncProcessorQueued = "sync_processor_request_queued",
         /// Syncs of the log that took longer than `fsync.warningthresholdms`.
         SlowSyncs = "fsync_threshold_exceed_count",
-        /// Transactions whose digest differed from the tree's.
+        /// Transactions whose recorded digest differed from the digest of this server's tree.
         DigestMismatches = "digest_mismatches_count",
         /// Records written to the audit log since the server started.
         AuditWritten = "audit_written_count",
@@ -58,9 +58,9 @@ names! {
         StaleReplies = "stale_replies",
         /// TLS connections closed because the server was not serving.
         ClosedNotServing = "cnxn_closed_without_zk_server_running",
-        /// Znode changes in the batches of transactions that this server created.
+        /// The number of znode changes made by the transactions that this server created.
         ChangesQueued = "outstanding_changes_queued",
-        /// The znode changes that no longer wait for their commit, out of those that `ChangesQueued` counts.
+        /// How many of the changes counted by `ChangesQueued` are no longer waiting to be committed.
         ChangesRemoved = "outstanding_changes_removed",
         /// Learners that the leader synchronized by sending the missing records.
         DiffSyncs = "diff_count",
@@ -96,33 +96,33 @@ names! {
 names! {
     /// Summaries, reported as average, minimum, maximum, count and sum.
     Measure {
-        /// One sync of the log, microseconds.
+        /// The duration of one sync of the log, in microseconds.
         SyncTime = "fsynctime",
-        /// One snapshot, microseconds.
+        /// The time to write one snapshot, in microseconds.
         SnapshotTime = "snapshottime",
-        /// Recovery at start, microseconds.
+        /// Duration of the recovery at startup, in microseconds.
         DbInitTime = "dbinittime",
-        /// Loading the snapshot at start, microseconds.
+        /// The time to load the snapshot at startup, in microseconds.
         StartupSnapshotLoadTime = "startup_snap_load_time",
-        /// Replaying the log at start, microseconds.
+        /// The time to replay the log at startup, in microseconds.
         StartupTxnsLoadTime = "startup_txns_load_time",
         /// Transactions replayed at start.
         StartupTxnsLoaded = "startup_txns_loaded",
-        /// Transactions in one sync.
+        /// The number of transactions that one log sync made durable.
         SyncBatchSize = "sync_processor_batch_size",
         /// The number of transactions that are already waiting for the log, sampled whenever more are appended.
         SyncQueueSize = "sync_processor_queue_size",
         /// Watches fired by one NodeCreated.
         NodeCreatedWatches = "node_created_watch_count",
-        /// Watches fired by one NodeDeleted.
+        /// The number of watches that one NodeDeleted event fired.
         NodeDeletedWatches = "node_deleted_watch_count",
         /// Watches fired by one NodeDataChanged.
         NodeChangedWatches = "node_changed_watch_count",
         /// Watches fired by one NodeChildrenChanged.
         NodeChildrenWatches = "node_children_watch_count",
-        /// From the start of an election until this server knew the leader, microseconds.
+        /// Microseconds from the start of an election until this server knew the leader.
         ElectionTime = "election_time",
-        /// From the start of an election until this server served again, microseconds.
+        /// The time from the start of an election until this server served clients again, in microseconds.
         UnavailableTime = "unavailable_time",
         /// Like `UnavailableTime`, for elections that this server won.
         LeaderUnavailableTime = "leader_unavailable_time",
@@ -132,7 +132,7 @@ names! {
         ObserverSyncTime = "observer_sync_time",
         /// The number of DIFF or TRUNC synchronizations in progress, sampled whenever one starts or ends.
         InflightDiffs = "inflight_diff_count",
-        /// Like `InflightDiffs`, for SNAP.
+        /// Like `InflightDiffs`, but for SNAP synchronizations.
         InflightSnaps = "inflight_snap_count",
         /// The number of transactions in each batch that this server created. It serves as the queue size, because all
         /// these transactions waited in the queue until the batch started.
@@ -145,7 +145,7 @@ names! {
         ProposalTime = "proposal_process_time",
         /// The duration of a log write and sync, divided by the number of its transactions, in microseconds.
         SyncProcessTime = "sync_process_time",
-        /// One `restore` command, microseconds.
+        /// The duration of one `restore` command, in microseconds.
         RestoreTime = "restore_time",
     }
 }
@@ -180,19 +180,21 @@ names! {
         Read = "readlatency",
         /// A write, from its arrival to its answer.
         Update = "updatelatency",
-        /// See [`Milestone::Proposed`].
+        /// From a transaction's creation until a follower has received its proposal ([`Milestone::Proposed`]).
         Proposed = Milestone::Proposed.name(),
         /// See [`Milestone::Acknowledged`].
         Acknowledged = Milestone::Acknowledged.name(),
-        /// See [`Milestone::Committed`].
+        /// From a transaction's creation until the leader knows that a quorum has acknowledged it
+        /// ([`Milestone::Committed`]).
         Committed = Milestone::Committed.name(),
-        /// See [`Milestone::CommitHeard`].
+        /// The time until a learner hears that a transaction is committed ([`Milestone::CommitHeard`]).
         CommitHeard = Milestone::CommitHeard.name(),
         /// See [`Milestone::Applied`].
         Applied = Milestone::Applied.name(),
-        /// The time from passing a request to the replica until the request's batch is sent (the stage `queue`).
+        /// The time from passing a request to the replica until its batch is sent to the log and the followers (the
+        /// stage `queue`).
         PrepQueue = "prep_processor_queue_time_ms",
-        /// One write and sync of the log.
+        /// The time for one write and sync of the log.
         SyncFlush = "sync_processor_queue_flush_time_ms",
         /// The time from a write's commit until the shard has the new version of the tree (the stage `publish`).
         WriteCommitted = "local_write_committed_time_ms",
@@ -203,12 +205,12 @@ names! {
         WriteFinal = "write_final_proc_time_ms",
         /// The time that a transaction waits for the log: `SyncQueueAndFlush` minus `SyncFlush`.
         SyncQueue = "sync_processor_queue_time_ms",
-        /// From passing a transaction to the log until the replica knows that it is durable.
+        /// The time from passing a transaction to the log until the replica knows that it is durable.
         SyncQueueAndFlush = "sync_processor_queue_and_flush_time_ms",
         /// The time to prepare the closing of a session. This is an approximation: the server records how long the
         /// replica spent handling all events of the loop iteration in which the session was closed.
         CloseSessionPrep = "close_session_prep_time",
-        /// A read's wait for earlier writes of its session.
+        /// The time that a read waits for earlier writes of its session.
         ReadCommitProc = "read_commitproc_time_ms",
         /// The same values as `Update`, on ensemble members.
         WriteCommitProc = "write_commitproc_time_ms",
@@ -249,7 +251,7 @@ impl Default for Figures {
 }
 
 impl Figures {
-    /// Declares the given metrics, with zero values.
+    /// Creates a set that contains only the given metrics, each with the value zero.
     pub fn of(counters: &[Counter], measures: &[Measure], latencies: &[Latency]) -> Self {
         let mut figures = Self::default();
         counters.iter().for_each(|&counter| figures.counters[counter as usize] = Some(0));
@@ -263,7 +265,7 @@ impl Figures {
         *self.counters[counter as usize].get_or_insert_default() += count;
     }
 
-    /// Records a measured value (microseconds where it is a time).
+    /// Records a measured value. Durations are in microseconds.
     pub fn record(&mut self, measure: Measure, value: u64) {
         self.measures[measure as usize].get_or_insert_default().record(value);
     }
@@ -285,7 +287,7 @@ impl Figures {
         }
     }
 
-    /// Merges recorded values into a latency.
+    /// Merges the histogram `values` into the histogram of the metric `latency`.
     pub fn add_latency(&mut self, latency: Latency, values: &Histogram) {
         self.latencies[latency as usize].get_or_insert_default().merge(values);
     }
@@ -331,7 +333,7 @@ impl Figures {
         self.measures[measure as usize].as_ref()
     }
 
-    /// A latency's values in microseconds. `None` if it was never declared or recorded.
+    /// The histogram of `latency`, in microseconds. `None` if no histogram has been created for it yet.
     pub fn latency(&self, latency: Latency) -> Option<&Histogram> {
         self.latencies[latency as usize].as_ref()
     }

@@ -18,11 +18,11 @@ pub enum Word {
     Dirs,
     /// Sessions and their ephemeral nodes.
     Dump,
-    /// The environment.
+    /// Details of the server's runtime environment.
     Envi,
     /// The trace mask.
     Gtmk,
-    /// The last digests of the tree.
+    /// The most recent digests of the tree.
     Hash,
     /// Whether the server is read-only.
     Isro,
@@ -32,11 +32,11 @@ pub enum Word {
     Ruok,
     /// Resets the server's statistics.
     Srst,
-    /// Server status without connections.
+    /// Server status without the list of client connections.
     Srvr,
-    /// Server status with connections.
+    /// Sets the trace mask. The new mask follows the command as eight bytes.
     Stat,
-    /// Sets the trace mask; eight more bytes follow it.
+    /// Sets the trace mask. The new mask follows the command as eight bytes.
     Stmk,
     /// Watches by session.
     Wchc,

@@ -25,7 +25,7 @@ pub enum State {
     LeaderOnly,
     /// The server serves clients.
     Serving,
-    /// Writes and new sessions wait for the disk.
+    /// A disk operation has not finished, so writes and new sessions wait.
     DiskHanging,
     /// A shard thread or the replica thread is overloaded or blocked.
     Unresponsive,
@@ -60,7 +60,7 @@ impl State {
         Self::ALL.into_iter().find(|state| state.name() == name)
     }
 
-    /// The stable name that scripts can match.
+    /// The name of this state. It is stable, so scripts can rely on it.
     pub const fn name(self) -> &'static str {
         self.texts().0
     }
@@ -93,7 +93,7 @@ impl State {
         !matches!(self, Self::Stuck)
     }
 
-    /// Whether the server serves all clients.
+    /// Whether the server serves all clients, not only read-only ones.
     pub const fn is_ready(self) -> bool {
         matches!(self, Self::Serving)
     }
@@ -134,15 +134,15 @@ impl Role {
 pub struct Health {
     /// Whether it serves clients.
     pub state: State,
-    /// Its role, once it has synchronized.
+    /// The server's role, once it has synchronized.
     pub role: Option<Role>,
-    /// Its id in the ensemble.
+    /// The server's id in the ensemble.
     pub id: Option<ServerId>,
     /// Its leader.
     pub leader: Option<ServerId>,
     /// The last transaction that its clients can see.
     pub zxid: Option<Zxid>,
-    /// The number of voters in its configuration.
+    /// The number of voters in the server's configuration.
     pub voters: Option<u64>,
     /// On a leader: the voters that have synchronized, including itself.
     pub synced_voters: Option<u64>,
@@ -153,7 +153,7 @@ pub struct Health {
 }
 
 impl Health {
-    /// A server of which only the state is known.
+    /// Creates a `Health` that has only a state. All other fields are empty.
     pub const fn new(state: State) -> Self {
         Self {
             state,

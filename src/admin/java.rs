@@ -15,7 +15,7 @@ pub(super) fn average(numerator: u64, denominator: u64) -> String {
     double(ten_thousandths)
 }
 
-/// `Double.toString` of a number of ten-thousandths.
+/// Formats `ten_thousandths / 10_000` like Java's `Double.toString`.
 fn double(ten_thousandths: u128) -> String {
     let (whole, fraction) = (ten_thousandths / 10_000, ten_thousandths % 10_000);
     // Java uses scientific notation below 10^-3 and from 10^7 up.
@@ -88,7 +88,8 @@ pub fn iso_time(time: WallTime) -> String {
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millis:03}Z")
 }
 
-/// `InetSocketAddress.toString` without a host name: `/10.0.0.1:4711`, `/[0:0:0:0:0:0:0:1]:4711`.
+/// Formats an address like Java's `InetSocketAddress.toString` without a host name: `/10.0.0.1:4711`,
+/// `/[0:0:0:0:0:0:0:1]:4711`.
 pub(super) fn address(address: SocketAddr) -> String {
     match address.ip().to_canonical() {
         IpAddr::V4(ip) => format!("/{ip}:{}", address.port()),

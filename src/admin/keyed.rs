@@ -1,5 +1,5 @@
 //! Metrics per namespace and per learner. A namespace is the first component of a path, such as `app` in `/app/x`. As
-//! in Apache, `mntr` puts the namespace or the learner's id before the metric's name: `KEY_NAME`.
+//! in Apache, `mntr` prefixes the metric's name with the namespace or the learner's id, followed by an underscore.
 
 use std::collections::BTreeMap;
 
@@ -15,9 +15,9 @@ pub struct Keyed {
     pub reads: Namespaces<Distribution>,
     /// Bytes per write.
     pub writes: Namespaces<Distribution>,
-    /// Requests that a hard quota rejected.
+    /// The quota totals of each namespace. See [`quotas`].
     pub quota_errors: Namespaces<u64>,
-    /// See [`quotas`].
+    /// The quota limits and usage of each namespace, as read by [`quotas`].
     pub quotas: Namespaces<QuotaSums>,
     /// The learners of a leader.
     pub learners: BTreeMap<ServerId, LearnerFigures>,
@@ -44,7 +44,7 @@ impl Keyed {
 /// A leader's measurements of one learner.
 #[derive(Clone, Debug, Default)]
 pub struct LearnerFigures {
-    /// Entries in its send queue.
+    /// The number of entries in the leader's send queue for this learner.
     pub queue_size: Distribution,
     /// Time spent in that queue.
     pub queue_time: Histogram,

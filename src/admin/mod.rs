@@ -4,8 +4,9 @@
 //! must collect first. The server itself performs the side effects of `crst`, `srst` and `stmk`, before or after it
 //! sends the text. Metrics of components that this server lacks are zero.
 //!
-//! [`command`] names the admin commands of the HTTP interface, and [`report`] formats the same status as their [`json`].
-//! [`prometheus`] formats the same metrics for `/metrics`, and [`dashboard`] has the queries that read them.
+//! [`command`] names the admin commands of the HTTP interface. [`report`] formats the server's status as [`json`]
+//! responses to these commands. [`prometheus`] formats the metrics for `/metrics`, and [`dashboard`] has the queries
+//! that read these metrics.
 
 mod absent;
 mod answer;

@@ -1,7 +1,7 @@
 //! Formats a server's status as the JSON fields of the admin commands.
 //!
-//! Sources: `Commands`, `ServerStats`, `ServerCnxn.getConnectionInfo`, `LearnerHandler.getLearnerHandlerInfo`,
-//! `MultipleAddresses`. Maps that Java prints in hash order are sorted here.
+//! The fields follow Apache's `Commands`, `ServerStats`, `ServerCnxn.getConnectionInfo`,
+//! `LearnerHandler.getLearnerHandlerInfo` and `MultipleAddresses`. Maps that Java prints in hash order are sorted here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ use crate::quorum::{HostPort, Member, Membership};
 use crate::time::WallTime;
 use crate::wire::txn::TxnDigest;
 
-/// `configuration`.
+/// The response fields of the `configuration` admin command.
 pub fn configuration(status: &Status) -> Fields {
     let conf = &status.about.conf;
     fields![
@@ -33,7 +33,7 @@ pub fn configuration(status: &Status) -> Fields {
     ]
 }
 
-/// `connections`.
+/// The response to the admin command `connections`: the details of every client connection.
 pub fn connections(status: &Status) -> Fields {
     connection_lists(status, |connection| [connection_brief(connection), connection_session(connection)].concat())
 }
@@ -75,7 +75,7 @@ fn connection_session(connection: &ConnectionStatus) -> Fields {
     ]
 }
 
-/// `dirs`.
+/// The output of `dirs`: the sizes of the data and log directories, in bytes.
 pub fn dirs(status: &Status) -> Fields {
     fields!["datadir_size" => status.data_dir_bytes, "logdir_size" => status.log_dir_bytes]
 }
@@ -100,30 +100,30 @@ fn paths_by_session(paths: &BTreeMap<SessionId, BTreeSet<String>>) -> Json {
     Json::object(paths.iter().map(|(session, paths)| (session.0, Json::array(paths))))
 }
 
-/// `environment`: the lines of `envi`.
+/// The response to the admin command `environment`: one field for each `key=value` line of `envi`.
 pub fn environment(status: &Status) -> Fields {
     let text = answer(Word::Envi, status);
     text.lines().filter_map(|line| line.split_once('=')).map(|(key, value)| (key.to_owned(), value.into())).collect()
 }
 
-/// `hash`.
+/// The response to the `hash` command: samples of the tree digest, each with its zxid.
 pub fn hash(status: &Status) -> Fields {
     let digest = |&(zxid, digest): &(Zxid, u64)| fields!["zxid" => zxid.0, "digest" => digest.cast_signed(), "digest_version" => TxnDigest::VERSION];
     fields!["digests" => Json::array(status.digests.iter().map(digest))]
 }
 
-/// `is_read_only`.
+/// The response to the admin command `is_read_only`.
 pub fn is_read_only(status: &Status) -> Fields {
     fields!["read_only" => status.server.mode == Mode::ReadOnly]
 }
 
-/// `last_snapshot`, from the zxid and the time of the newest snapshot.
+/// Builds the response to the `last_snapshot` command from the zxid and the time of the newest snapshot.
 pub fn last_snapshot(newest: Option<(Zxid, WallTime)>) -> Fields {
     let (zxid, seconds) = newest.map_or((-1, -1), |(zxid, time)| (zxid.0, time.0 / 1000));
     fields!["zxid" => format!("{zxid:x}"), "timestamp" => seconds]
 }
 
-/// `leader`. Returns `None` if the server has no leader.
+/// The response to the admin command `leader`. Returns `None` if the server has no leader.
 pub fn leader(status: &Status) -> Option<Fields> {
     let id = status.ensemble.as_ref()?.leader_id?;
     let host = |membership: Membership| Some(membership.members.get(&id)?.addresses.first()?.quorum.java_host());
@@ -145,7 +145,7 @@ pub fn monitor(status: &Status) -> Fields {
     answer(Word::Mntr, status).lines().filter_map(field).collect()
 }
 
-/// `observers`.
+/// The fields of the response to the admin command `observers`.
 pub fn observers(observers: &[ObserverStatus]) -> Fields {
     let describe = |observer: &ObserverStatus| {
         fields![
@@ -163,7 +163,7 @@ pub fn observers(observers: &[ObserverStatus]) -> Fields {
     fields!["synced_observers" => observers.len(), "observers" => Json::array(observers.iter().map(describe))]
 }
 
-/// `server_stats`. `uptime_ms` is the time since startup.
+/// Returns the fields of `server_stats`. `uptime_ms` is the time since startup.
 pub fn server_stats(status: &Status, uptime_ms: u64) -> Fields {
     let (server, monitor) = (&status.server, &status.monitor);
     let responses = monitor.response_bytes.map(|bytes| [bytes.last, bytes.min, bytes.max].map(u64::cast_signed));
@@ -206,12 +206,12 @@ fn buffer_stats([last, min, max]: [i64; 3]) -> Fields {
     fields!["last_buffer_size" => last, "min_buffer_size" => min, "max_buffer_size" => max]
 }
 
-/// `stats`.
+/// The response to the `stats` command: the server's statistics and a summary of each connection.
 pub fn stats(status: &Status, uptime_ms: u64) -> Fields {
     [server_stats(status, uptime_ms), connection_lists(status, connection_brief)].concat()
 }
 
-/// `voting_view`. `listen` is this server's client address in zoo.cfg.
+/// The response to the admin command `voting_view`. `listen` is this server's client address in zoo.cfg.
 pub fn voting_view(status: &Status, listen: Option<&HostPort>) -> Fields {
     let describe = |member: &Member| {
         let (quorum, election) = peer_addresses(member);
@@ -228,7 +228,7 @@ pub fn voting_view(status: &Status, listen: Option<&HostPort>) -> Fields {
     fields!["current_config" => Json::object(membership.iter().flat_map(Membership::participants).map(describe))]
 }
 
-/// `watch_summary`.
+/// The response to the `watch_summary` admin command.
 pub fn watch_summary(status: &Status) -> Fields {
     fields![
         "num_connections" => status.watches.len(),
@@ -237,18 +237,18 @@ pub fn watch_summary(status: &Status) -> Fields {
     ]
 }
 
-/// `watches`.
+/// The response to the `watches` command: the watched paths of each session.
 pub fn watches(status: &Status) -> Fields {
     fields!["session_id_to_watched_paths" => paths_by_session(&status.watches)]
 }
 
-/// `watches_by_path`.
+/// The response to the admin command `watches_by_path`: the ids of the sessions that watch each path.
 pub fn watches_by_path(status: &Status) -> Fields {
     let paths = by_path(&status.watches);
     fields!["path_to_session_ids" => Json::object(paths.iter().map(|(path, ids)| (path, session_ids(ids))))]
 }
 
-/// `zabstate`. `listen` is this server's client address in zoo.cfg.
+/// The fields of the `zabstate` command. `listen` is this server's client address in zoo.cfg.
 pub fn zab_state(status: &Status, listen: Option<&HostPort>) -> Fields {
     let (server, id) = (&status.server, ServerId(status.about.conf.server_id));
     if matches!(server.mode, Mode::Standalone | Mode::ReadOnly) {

@@ -6,7 +6,7 @@ use crate::ids::Zxid;
 /// Every server includes this text in its response while it has no role, for example during an election.
 pub const NOT_SERVING: &str = "not currently serving requests";
 
-/// The response of a server that has a role. A field is `None` if its line is missing or malformed.
+/// A parsed `srvr` response from a server that reports its role. A field is `None` if its line is missing or malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Srvr<'a> {
     /// The role, such as `leader` or `read-only`.
@@ -22,7 +22,8 @@ pub struct Srvr<'a> {
 }
 
 impl<'a> Srvr<'a> {
-    /// Returns `None` if the text names no role, as in the response to a command that is not whitelisted.
+    /// Parses a response to `srvr`. Returns `None` if it has no `Mode:` line, for example because the command is not
+    /// whitelisted.
     pub fn parse(text: &'a str) -> Option<Self> {
         let count = |label| field(text, label)?.parse::<u64>().ok();
         Some(Self {

@@ -13,10 +13,11 @@ use crate::latency::{Operations, Stages};
 use crate::time::WallTime;
 use crate::wire::op::OpCode;
 
-/// The data for all commands. [`super::needs`] lists the parts that a command uses; the others may stay empty.
+/// The data that the commands report. [`super::needs`] lists the fields that each command uses. The other fields may
+/// stay empty.
 #[derive(Clone, Debug, Default)]
 pub struct Status {
-    /// Overall status, used by most commands.
+    /// The overall status of the server. Most commands use it.
     pub server: ServerStatus,
     /// `conf`, `envi`: values that are constant while the server runs.
     pub about: About,
@@ -31,15 +32,17 @@ pub struct Status {
     pub monitor: MonitorStatus,
     /// `srvr`, `stat`, `mntr`, `dump`: additional status of an ensemble member. `None` for a standalone server.
     pub ensemble: Option<EnsembleStatus>,
-    /// `dirs`, `conf`: bytes in the snapshot directory.
+    /// The size of the snapshot directory in bytes, for `dirs` and `conf`.
     pub data_dir_bytes: u64,
-    /// `dirs`, `conf`: bytes in the log directory.
+    /// Bytes in the log directory, as shown by the `dirs` and `conf` commands.
     pub log_dir_bytes: u64,
     /// The memory lines of `envi`, which are omitted if this is `None`.
     pub memory: Option<MemoryStatus>,
-    /// `hash`: the tree's digest at every 128th zxid, oldest first, at most the last [`DIGESTS_MAX`].
+    /// For the `hash` command: the tree's digest at every 128th zxid, oldest first. Only the last [`DIGESTS_MAX`] are
+    /// kept.
     pub digests: Vec<(Zxid, u64)>,
-    /// `gtmk`, `stmk`: the trace mask (the new one for `stmk`). It is only reported and has no effect.
+    /// The trace mask that `gtmk` and `stmk` report. For `stmk`, this is the newly set value. The mask has no effect on
+    /// the server.
     pub trace_mask: i64,
 }
 
@@ -52,10 +55,11 @@ pub struct About {
     pub environment: EnvironmentStatus,
 }
 
-/// How many digests are kept for `hash` (`DataTree.DIGEST_LOG_LIMIT`).
+/// How many tree digests are kept for the four-letter command `hash` (`DataTree.DIGEST_LOG_LIMIT`).
 pub const DIGESTS_MAX: usize = 1024;
 
-/// A digest is kept at each zxid that is a multiple of this (`DataTree.DIGEST_LOG_INTERVAL`).
+/// The server keeps the tree digest at each zxid that is a multiple of this number (Apache's
+/// `DataTree.DIGEST_LOG_INTERVAL`).
 pub const DIGEST_INTERVAL: i64 = 128;
 
 /// The initial trace mask (`ZooTrace`'s default).
@@ -78,7 +82,7 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// The name in `srvr` and `mntr`.
+    /// The mode's name, as `srvr` and `mntr` print it.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Standalone => "standalone",
@@ -108,7 +112,7 @@ pub struct ServerStatus {
     pub mode: Mode,
     /// The client port that is actually bound.
     pub client_port: u16,
-    /// Latency of all requests, reads and writes, microseconds.
+    /// Latency of all requests (both reads and writes), in microseconds.
     pub latency: Tally,
     /// Frames read, including four-letter commands.
     pub packets_received: u64,
@@ -143,7 +147,7 @@ pub struct ConfStatus {
     pub timeout_max_ms: u32,
     /// `clientPortListenBacklog`, -1 if not set.
     pub listen_backlog: i32,
-    /// `myid`, 0 for a single server.
+    /// The server's `myid`, or 0 for a standalone server.
     pub server_id: i64,
     /// Additional settings of an ensemble member.
     pub member: Option<MemberStatus>,
@@ -152,13 +156,13 @@ pub struct ConfStatus {
 /// The data for `conf` on an ensemble member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// `initLimit`, ticks.
+    /// `initLimit`, in ticks.
     pub init_limit: u32,
-    /// `syncLimit`, ticks.
+    /// The `syncLimit` setting, in ticks.
     pub sync_limit: u32,
     /// Where votes are exchanged.
     pub election_port: u16,
-    /// Where learners connect.
+    /// The port that learners connect to.
     pub quorum_port: u16,
     /// Whether the server is an observer.
     pub is_observer: bool,
@@ -169,17 +173,17 @@ pub struct MemberStatus {
 /// The status of an ensemble member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EnsembleStatus {
-    /// Servers that vote.
+    /// The number of voting servers.
     pub quorum_size: u64,
     /// On an observer: the leader's id, if known.
     pub observer_master: Option<i64>,
     /// Elections begun since the server started.
     pub elections: u64,
-    /// Transactions committed under the present leader, without reconfigurations.
+    /// The number of transactions committed under the current leader, not counting reconfigurations.
     pub commits: u64,
     /// The sessions known to a learner, with their timeouts in milliseconds.
     pub global_sessions: BTreeMap<SessionId, i32>,
-    /// Set on the leader only.
+    /// The status that only a leader has. `None` on other servers.
     pub leader: Option<LeaderStatus>,
     /// On the leader: how many transactions each learner lags behind.
     pub lags: BTreeMap<i64, u64>,
@@ -202,7 +206,7 @@ pub struct ObserverStatus {
     pub queued: u64,
     /// The total size of the packets in the send queue, in bytes.
     pub queued_bytes: u64,
-    /// The traffic since the connection was accepted.
+    /// The packet counts since the connection was accepted.
     pub counts: PacketCounts,
     /// The last transaction that the leader has sent.
     pub last_zxid: Zxid,
@@ -213,7 +217,7 @@ pub struct ObserverStatus {
 pub struct PacketCounts {
     /// Packets from the learner.
     pub received: u64,
-    /// Packets to the learner.
+    /// The number of packets sent to the learner.
     pub sent: u64,
     /// Requests that the learner has forwarded.
     pub requests: u64,
@@ -234,9 +238,9 @@ impl PacketCounts {
 /// The status of a leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LeaderStatus {
-    /// Followers and observers.
+    /// The number of followers and observers.
     pub learners: u64,
-    /// Followers that are up to date.
+    /// The number of followers that are up to date.
     pub synced_followers: u64,
     /// Observers that are up to date.
     pub synced_observers: u64,
@@ -245,12 +249,13 @@ pub struct LeaderStatus {
 
     /// Time as leader, milliseconds.
     pub uptime_ms: u64,
-    /// Bytes of the last, smallest and largest proposal; `None` before the first.
+    /// The sizes of the last, the smallest and the largest proposal, in bytes. `None` before the first proposal.
     pub proposal_size: Option<[u64; 3]>,
 }
 
 impl LeaderStatus {
-    /// The proposal sizes, or -1 before the first proposal, as in Java's `BufferStats`.
+    /// The sizes of the last, smallest and largest proposal. Before the first proposal all three are -1, as in Apache's
+    /// `BufferStats`.
     pub(super) fn proposal_sizes(&self) -> [i64; 3] {
         self.proposal_size.map_or([-1; 3], |sizes| sizes.map(u64::cast_signed))
     }
@@ -265,19 +270,20 @@ pub struct ConnectionStatus {
     pub accepted: WallTime,
     /// Whether it uses TLS.
     pub is_secure: bool,
-    /// Whether the server is reading from it. False under back-pressure, and for the connection that sent the command.
+    /// Whether the server is reading from this connection. False under back-pressure, and for the connection that asked
+    /// for this report.
     pub reading: bool,
-    /// Whether answers wait to be written.
+    /// Whether responses are waiting to be written to the socket.
     pub writing: bool,
-    /// Its requests in progress.
+    /// The number of the connection's requests that are in progress.
     pub queued: u64,
-    /// Frames read.
+    /// The number of frames received from the client.
     pub received: u64,
-    /// Frames written.
+    /// The number of frames sent to the client.
     pub sent: u64,
-    /// Its session; `None` before it has one.
+    /// The connection's session, or `None` if it has none yet.
     pub session: Option<ConnectionSession>,
-    /// When it will be closed if it stays idle. `None` if it has no idle timeout.
+    /// When the connection will be closed if it stays idle. `None` if it has no idle timeout.
     pub expires: Option<WallTime>,
 }
 
@@ -306,7 +312,7 @@ pub struct ConnectionSession {
     pub last_response_ms: u64,
     /// Latency of the last request, microseconds.
     pub last_latency_us: u64,
-    /// Latencies of its requests, microseconds.
+    /// Latencies of the connection's requests, in microseconds.
     pub latency: Tally,
 }
 
@@ -339,11 +345,11 @@ pub struct MonitorStatus {
     pub approximate_data_bytes: u64,
     /// Data watches and child watches together.
     pub watches: u64,
-    /// Sessions.
+    /// Sessions known to the whole ensemble.
     pub global_sessions: u64,
     /// Sessions known to this server only.
     pub local_sessions: u64,
-    /// Response sizes; omitted if `None`.
+    /// The last, smallest and largest response size, or `None` if they are not available.
     pub response_bytes: Option<ResponseBytes>,
     /// Failed authentications.
     pub auth_failed: u64,
@@ -378,7 +384,7 @@ impl MonitorStatus {
 /// Response sizes in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResponseBytes {
-    /// The most recent response.
+    /// The size of the most recent response.
     pub last: u64,
     /// The smallest response.
     pub min: u64,
@@ -426,12 +432,12 @@ pub struct EnvironmentStatus {
     pub user_dir: Option<String>,
 }
 
-/// The memory of the process, MiB.
+/// Memory statistics of the process and the machine, in MiB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryStatus {
     /// Memory available on the machine.
     pub free_mb: u64,
-    /// The limit for the process.
+    /// The memory limit of the process.
     pub max_mb: u64,
     /// Memory used by the process.
     pub total_mb: u64,

@@ -7,7 +7,7 @@
 /// The Apache ZooKeeper version that this server is compatible with.
 pub const ZOOKEEPER_VERSION: &str = "3.9.5";
 
-/// Our own version.
+/// The version of this crate.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The build time in Apache's format. Set `ZOO_BUILT_ON` at build time to override it.

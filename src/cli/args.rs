@@ -123,8 +123,8 @@ Exit codes:
 #[derive(Args, Clone, Debug)]
 #[command(after_help = STATUS_AFTER_HELP)]
 pub(super) struct StatusArgs {
-    /// The client ports or admin ports to query. A host without a port means port 2181. Without arguments, uses
-    /// 127.0.0.1:8080, or 127.0.0.1:2181 if the first gives no report.
+    /// The client ports or admin ports to query. A host without a port means port 2181. Without arguments, queries
+    /// 127.0.0.1:8080, and falls back to 127.0.0.1:2181 if port 8080 returns no status.
     #[arg(value_name = "HOST:PORT,...")]
     pub(super) servers: Vec<String>,
 
@@ -170,7 +170,7 @@ pub(super) enum SnapshotCommand {
 /// The files to inspect. Nothing is changed or locked, so a server may be running.
 #[derive(Args, Clone, Debug)]
 pub(super) struct InspectArgs {
-    /// A data folder (dataDir, or dataLogDir for the log), or one file of it.
+    /// A data folder, or one file in it. Use dataDir, or dataLogDir if the log is stored there.
     #[arg(value_name = "FOLDER | FILE", default_value = "data")]
     pub(super) path: PathBuf,
 
@@ -196,7 +196,7 @@ pub(super) struct LogDumpArgs {
     #[arg(long, value_name = "ZXID", value_parser = parse_zxid)]
     pub(super) to: Option<Zxid>,
 
-    /// Show data too (escaped; base64 in JSON), not only its length.
+    /// Show the data itself, not only its length. The data is escaped, or base64-encoded in JSON output.
     #[arg(long)]
     pub(super) data: bool,
 

@@ -8,7 +8,7 @@ use super::setting::parse_setting;
 use crate::config::{ClientSource, PRIVATE_KEY, client_tls};
 use crate::tls::Connector;
 
-/// How to reach servers on a TLS port. The properties are those of zkCli.
+/// How to reach servers on a TLS port. The TLS properties have the same names as in zkCli.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 #[command(next_help_heading = "TLS")]
 pub(super) struct TlsArgs {
@@ -20,7 +20,7 @@ pub(super) struct TlsArgs {
     #[arg(long, value_name = "FILE")]
     pub(super) cacert: Option<PathBuf>,
 
-    /// PEM file with the client's certificate, and its private key unless --key is given.
+    /// PEM file with the client's certificate. It must also hold the private key, unless --key is given.
     #[arg(long, value_name = "FILE")]
     pub(super) cert: Option<PathBuf>,
 
@@ -56,7 +56,7 @@ impl TlsArgs {
         client_tls(source).map_err(|error| error.to_string())
     }
 
-    /// All options as properties.
+    /// Converts all TLS options to zkCli properties, as key-value pairs.
     fn settings(&self) -> Vec<(String, String)> {
         let mut settings = self.properties.clone();
         let mut set = |key: &str, value: &str| settings.push((key.to_owned(), value.to_owned()));

@@ -11,7 +11,7 @@ use crate::tree::StatPersisted;
 use crate::wire::acl::{AclList, Perms};
 use crate::wire::txn::{CreateKind, SubTxn, Txn, TxnRecord};
 
-/// Whether data is shown, or its length only.
+/// Selects whether to show the data itself or only its length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Data {
     Length,
@@ -77,7 +77,8 @@ fn txn_text(text: &mut String, txn: &Txn<'_>, data: Data) {
     }
 }
 
-/// Data, or its length.
+/// Formats the length of `bytes`, followed by the escaped content if `data` is `Data::Whole`. Returns `null` for null
+/// data.
 pub(super) fn data_text(bytes: Option<&[u8]>, data: Data) -> String {
     match (bytes, data) {
         (None, _) => "null".to_owned(),

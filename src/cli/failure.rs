@@ -8,7 +8,7 @@ use crate::config::{ConfigError, ErrorKind};
 
 /// A startup error and its exit code.
 pub(super) struct Failure {
-    /// Must make sense without the other fields.
+    /// What went wrong. The text must make sense without the other fields.
     problem: String,
     place: Option<String>,
     advice: Option<String>,

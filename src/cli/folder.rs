@@ -30,7 +30,7 @@ impl LogFile {
         }
     }
 
-    /// Passes each item to `show`, and returns whether the file is intact.
+    /// Reads the log file and passes each item in it to `show`. Returns whether the file is intact.
     pub(super) fn scan(&self, disk: &mut dyn Disk, show: &mut dyn FnMut(LogItem<'_>)) -> Result<bool, StorageError> {
         match self {
             Self::Own(sequence) => dump::log_segment(disk, *sequence, show),
@@ -55,7 +55,7 @@ impl SnapshotFile {
         }
     }
 
-    /// Passes each item to `show`, and returns whether the file is intact.
+    /// Reads the snapshot and passes each decoded item to `show`. Returns whether the file is intact.
     pub(super) fn scan(
         &self,
         disk: &mut dyn Disk,
@@ -71,7 +71,7 @@ impl SnapshotFile {
 /// The folder or file to inspect.
 pub(super) struct Target {
     pub(super) folder: PathBuf,
-    /// A single file, or `None` for all logs or snapshots in the folder.
+    /// The single file to inspect, or `None` to inspect all logs or snapshots in the folder.
     pub(super) file: Option<String>,
 }
 
@@ -100,7 +100,7 @@ impl Target {
         self.chosen(all, LogFile::name, "log")
     }
 
-    /// The snapshots to look at, oldest first.
+    /// The snapshots to inspect, oldest first.
     pub(super) fn snapshots(&self, disk: &mut dyn Disk) -> Result<Vec<SnapshotFile>, String> {
         let own = dump::snapshots(disk).map_err(|error| error.to_string())?;
         let mut all: Vec<_> = own.into_iter().map(SnapshotFile::Own).collect();

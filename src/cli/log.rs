@@ -33,7 +33,7 @@ pub(super) fn finish(result: Result<bool, Problem>, out: &mut impl Write) -> Exi
     let flushed = out.flush();
     match result {
         Ok(true) if flushed.is_ok() => ExitCode::SUCCESS,
-        // The command found damage, or the reader closed the output.
+        // The command found damage, or the program that reads its output closed the pipe.
         Ok(_) => ExitCode::from(EXIT_FAILED),
         Err(Problem::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::from(EXIT_FAILED),
         Err(Problem::Output(error)) => {
@@ -291,7 +291,8 @@ fn judge(disk: &mut ReadOnlyFolder) -> Result<Judged, String> {
         records += segment.records().count() as u64;
     }
     replay.finish(disk).map_err(|error| error.to_string())?;
-    // Rebuilding the tree needs a snapshot or the whole log. Skip it if both are missing, as in a separate dataLogDir.
+    // Checking the digest rebuilds the tree, which needs a snapshot or the whole log. Skip the check if neither is
+    // present, as can happen in a separate dataLogDir.
     let snapshots = dump::snapshots(disk).map_err(|error| error.to_string())?;
     let is_digest_checked = from == Zxid::ZERO || snapshots.iter().any(|&zxid| zxid >= from);
     if is_digest_checked {

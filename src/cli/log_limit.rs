@@ -86,7 +86,7 @@ impl LogLimit {
         Ok(limit)
     }
 
-    /// Ends the period, and logs how many lines were not logged in it.
+    /// Ends the current rate-limit period, and logs how many lines were suppressed during it.
     pub(super) fn log_summaries(&self) {
         self.end_period().iter().for_each(Summary::log);
     }
@@ -100,7 +100,7 @@ impl LogLimit {
         drop(self.0.changed.wait_while(places, |places| places.is_empty()));
     }
 
-    /// Whether a line is logged.
+    /// Whether the rate limit lets this event be logged.
     fn admits(&self, event: &Event<'_>) -> bool {
         let metadata = event.metadata();
         let mut subject = Subject::Any;
@@ -133,8 +133,9 @@ impl LogLimit {
         false
     }
 
-    /// Ends the period, and returns a summary for each call site that had lines suppressed. Also decrements every line
-    /// count, so that each call site may log one more line per subject (address or server id).
+    /// Ends the rate limit's period, and returns a summary for each call site whose lines were suppressed. It also
+    /// decrements the counts of logged lines. Each call site may then log one more line about each address or server
+    /// id.
     fn end_period(&self) -> Vec<Summary> {
         let mut summaries = Vec::new();
         self.lock().retain(|_, place| {
@@ -213,7 +214,7 @@ impl Visit for Subject {
     }
 }
 
-/// Takes the text of an event, without its fields.
+/// A visitor that extracts the message text of a log event and ignores its other fields.
 struct Message<'a>(&'a mut String);
 
 impl Visit for Message<'_> {

@@ -26,10 +26,10 @@ use crate::rt::clock;
 /// Maximum size of buffered output.
 const WAITING_BYTES_MAX: usize = 256 << 10;
 
-/// How long the program waits for buffered output at exit.
+/// The longest time that the program waits at exit for buffered log output to be written.
 const FLUSH_MAX: Duration = Duration::from_millis(200);
 
-/// Starts logging. The error for an invalid level includes that level.
+/// Starts logging. If `--log-level` is invalid, the error message quotes its value.
 pub(super) fn start(args: &LogArgs) -> Result<(), String> {
     check_targets(&args.log_level)?;
     let filter = EnvFilter::builder()
@@ -127,14 +127,14 @@ struct Waiting {
     bytes: Vec<u8>,
     /// Lines dropped because the buffer was full.
     dropped: u64,
-    /// The writer thread has taken bytes and is still writing them.
+    /// Whether the writer thread is still writing bytes that it took from the queue.
     is_writing: bool,
-    /// The writer thread has been started.
+    /// Whether the writer thread has been started.
     has_writer: bool,
 }
 
 impl Shared {
-    /// Callers hold the lock only long enough to copy a line.
+    /// Locks the queue of waiting log lines. Callers hold the lock only long enough to copy a line.
     fn lock(&self) -> MutexGuard<'_, Waiting> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -197,7 +197,8 @@ pub(super) fn say(text: &str) {
 mod tests {
     use super::*;
 
-    /// `tests/layers.rs` checks that the guide lists every target in use.
+    /// This test takes the log targets from the monitoring guide. `tests/layers.rs` checks that the guide lists every
+    /// target that the code uses.
     #[test]
     fn every_target_of_the_guide_is_accepted() {
         let (_, table) = include_str!("../guide/monitoring.md").split_once("| Target | Subject |").expect("the table");

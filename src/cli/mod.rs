@@ -33,9 +33,9 @@ use logging::complain;
 const EXIT_FAILED: u8 = 1;
 /// Invalid command line or configuration. Apache's server uses the same code.
 const EXIT_CONFIG: u8 = 2;
-/// The data folder cannot be used. Apache's server uses the same code.
+/// The exit code if the data folder cannot be used. Apache's server uses the same code.
 const EXIT_DATA: u8 = 3;
-/// The admin port cannot be opened. Apache's server uses the same code.
+/// The exit code if the admin port cannot be opened. Apache's server uses the same code.
 const EXIT_ADMIN_PORT: u8 = 4;
 
 /// Parses the command line, runs the subcommand and returns its exit code.

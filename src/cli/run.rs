@@ -76,7 +76,7 @@ fn configuration(args: &RunArgs) -> Result<Config, Failure> {
     Ok(load(&source, &args.settings)?)
 }
 
-/// Starts the server. Returns `None` with `--check`.
+/// Starts the server. With `--check`, returns `None` without starting it.
 fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     let config = configuration(args)?;
     log_notices(&config);
@@ -100,7 +100,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     let is_marked = config::take_initialize(&storage.data_dir)?;
     let has_lost_log = config::check_log(&storage.data_dir, &storage.data_log_dir, is_marked)?;
     let mut options = server_options(&config)?;
-    // This must follow `check_log`: if our log were missing, Apache's data would look newer and be imported.
+    // Run this after `check_log`. Otherwise, if our log were missing, Apache's data would look newer and be imported.
     takeover::before_start(&config, &options)?;
     finish_restore(&config, &options)?;
     let staging = Staging::of(&options);
@@ -210,7 +210,8 @@ fn warn_of_exposed_ports(config: &Config) {
     }
 }
 
-/// Rejects unknown keys unless they are allowed, because most of them are misspellings.
+/// Rejects unknown configuration keys, because most of them are misspellings. Does nothing if `are_unknown_allowed` is
+/// set.
 fn check_keys(config: &Config, are_unknown_allowed: bool) -> Result<(), Failure> {
     let unknown = config.notices.unknown_keys();
     if unknown.is_empty() || are_unknown_allowed {

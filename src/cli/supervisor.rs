@@ -1,7 +1,8 @@
-//! Stops the running server, either for good after a signal, or for the admin command `restore`.
+//! Stops the running server: permanently after a signal, or temporarily for the admin command `restore`.
 //!
-//! A restore stages its file on an HTTP worker thread, and then stops the server. The main thread installs the file and
-//! starts a new server in the same process. The HTTP thread keeps running, and responds when the restore is complete.
+//! A restore first saves the uploaded snapshot on an HTTP worker thread, and then stops the server. The main thread
+//! installs the snapshot and starts a new server in the same process. The HTTP thread keeps running, and responds when
+//! the restore is complete.
 
 use std::io::Read;
 use std::sync::mpsc::{self, Sender};
@@ -16,8 +17,8 @@ use crate::tree::Version;
 /// The zxid of the restored data, or a message for the operator.
 pub(super) type RestoreResult = Result<Zxid, String>;
 
-/// Shared state through which the signal thread and the admin command `restore` stop the server. The main thread then
-/// uses it to decide whether to exit or to start a new server.
+/// Shared state that lets the signal thread and the admin command `restore` stop the server. After the server has
+/// stopped, the main thread reads this state to decide whether to exit or to start a new server.
 pub(super) struct Supervisor {
     staging: Staging,
     state: Mutex<State>,
@@ -25,7 +26,7 @@ pub(super) struct Supervisor {
 
 #[derive(Default)]
 struct State {
-    /// Stops the server that was started last. A restore starts a new server, which replaces this function.
+    /// The function that stops the most recently started server. It is replaced when a restore starts a new server.
     stop: Option<Box<dyn Fn() + Send>>,
     is_shutting_down: bool,
     /// The channel for the result of a pending restore. It is set when the restore has staged its snapshot file, and

@@ -70,7 +70,8 @@ pub(super) fn before_start(config: &Config, options: &Options) -> Result<(), Fai
     }
 }
 
-/// Records that `zoo-1` is complete and in use. From then on `version-2` is outdated.
+/// Records that this server's folder `zoo-1` is complete and in use. From then on, Apache's folder `version-2` is
+/// outdated.
 fn note_use(config: &Config) {
     let _ = fs::remove_file(config.storage.data_dir.join(PROMISED));
     let file = config.storage.data_dir.join(USED);
@@ -211,7 +212,8 @@ fn apache_failed(error: &StorageError, config: &Config) -> Failure {
     Failure::new(EXIT_DATA, error, Some(&shown), Some(&advice))
 }
 
-/// Imports `version-2`. If `zoo-1` has data, it is renamed first.
+/// Imports Apache's data folder, `version-2`. If this server's own folder, `zoo-1`, already has data, `zoo-1` is
+/// renamed first.
 fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option<Zxid>) -> Result<(), Failure> {
     tracing::info!(target: "import", zxid = %judged.apache.last(), "importing {APACHE_FOLDER}");
     let (found, mut epochs) = read(config, options, &judged.apache, cut_at)?;
@@ -223,7 +225,8 @@ fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option
                 let in_doubt = judged.apache.rank() < (own.epochs.current, own.zxid);
                 write_durably(data_dir, PROMISED, &format!("{} {in_doubt}", own.epochs.accepted.0))?;
             }
-            // Remove the `USED` marker, or a start after an interrupted import would report `zoo-1` as lost.
+            // Remove the `USED` marker, which records that this server has written to `zoo-1`. Otherwise, if the import
+            // is interrupted, the next start would report `zoo-1` as lost.
             forget_use(data_dir)
         };
         prepare().map_err(|error| folder_failed("writing a marker file", data_dir, &error))?;
@@ -309,7 +312,7 @@ fn found_text(found: &Found, epochs: Option<&Epochs>) -> String {
     )
 }
 
-/// Renames `zoo-1` in both `dataDir` and `dataLogDir`.
+/// Sets this server's data aside: renames the folder `zoo-1` to `zoo-1.until-<end>` in both `dataDir` and `dataLogDir`.
 fn set_aside(config: &Config, end: Zxid) -> Result<(), Failure> {
     let folder = config::folder(&config.storage.data_dir);
     let name = format!("{FOLDER}.until-{:x}", end.0);
@@ -318,7 +321,8 @@ fn set_aside(config: &Config, end: Zxid) -> Result<(), Failure> {
     finish_setting_aside(config)
 }
 
-/// Completes a [`set_aside`] that may have been interrupted.
+/// Finishes renaming the data folders after [`set_aside`] has written its marker file. Does nothing if there is no
+/// marker.
 pub(super) fn finish_setting_aside(config: &Config) -> Result<(), Failure> {
     let folder = config::folder(&config.storage.data_dir);
     let Ok(name) = fs::read_to_string(folder.join(SET_ASIDE)) else { return Ok(()) };
@@ -334,7 +338,8 @@ pub(super) fn finish_setting_aside(config: &Config) -> Result<(), Failure> {
         if is_there {
             let renamed = fs::rename(&source, &target).and_then(|()| File::open(parent)?.sync_all());
             renamed.map_err(|error| folder_failed("renaming the folder", &source, &error))?;
-            // Remove the marker. If the operator ever moves this folder back, it must not be renamed again.
+            // Remove the marker. Otherwise, if the operator moves this folder back, the next start would rename it
+            // again.
             let _ = fs::remove_file(target.join(SET_ASIDE));
             tracing::info!(target: "import", folder = %target.display(), "renamed outdated data folder");
         }
@@ -363,7 +368,7 @@ fn ended(result: Result<ExitCode, Failure>) -> ExitCode {
     })
 }
 
-/// `zoo-server import`.
+/// Runs `zoo-server import` and returns its exit code.
 pub(super) fn import(args: &ImportArgs) -> ExitCode {
     ended(if args.check {
         check(args).map_err(|mut failure| {
@@ -391,8 +396,8 @@ fn with_folders(
     result
 }
 
-/// Fails if a restore is staged but not yet installed. An export would then contain the data from before the restore.
-/// The result of an import would be replaced by the restore at the next start.
+/// Fails if a restore is staged but not yet installed. In that state, an export would contain the data from before the
+/// restore. An import would be lost, because the next start replaces the imported data with the restored data.
 fn check_no_restore(options: &Options) -> Result<(), Failure> {
     let Some(file) = restore::pending(options) else { return Ok(()) };
     let advice = "start the server once to complete the restore";
@@ -403,7 +408,8 @@ fn import_now(args: &ImportArgs, config: &Config, options: &Options) -> Result<E
     let storage = &config.storage;
     config::prepare(&storage.data_dir, &storage.data_log_dir, storage.autocreate)?;
     finish_setting_aside(config)?;
-    // Check for a missing log before comparing the folders. Without its log, `zoo-1` would look older than it is.
+    // Check for a missing log before comparing the folders. Without its log, our folder (`zoo-1`) would look older than
+    // it is.
     config::check_log(&storage.data_dir, &storage.data_log_dir, args.preferred == Some(Preferred::Apache))?;
     let apache = apache_folders(config);
     let judged = takeover::judge(options, &apache, args.preferred.is_some()).map_err(|error| failed(error, config))?;
@@ -439,8 +445,8 @@ fn no_own_data(config: &Config) -> Failure {
     Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.display()), Some("check dataDir and dataLogDir"))
 }
 
-/// If root has created files in `zoo-1`, changes their owner to that of the enclosing folder, so that the server's user
-/// can open them.
+/// Gives files that root created in `zoo-1` to the owner of the enclosing folder, so that the server's user can open
+/// them.
 fn give_to_owners(config: &Config) {
     for parent in [&config.storage.data_dir, &config.storage.data_log_dir] {
         let folder = config::folder(parent);
@@ -460,7 +466,7 @@ fn nothing_there(config: &Config) -> Failure {
     Failure::new(EXIT_DATA, problem, Some(&snapshots.display()), Some("check dataDir and dataLogDir"))
 }
 
-/// `zoo-server import --check`.
+/// Runs `zoo-server import --check`.
 fn check(args: &ImportArgs) -> Result<ExitCode, Failure> {
     let (config, options) = configured(&args.config)?;
     let apache = apache_folders(&config).standing().map_err(|error| failed(error, &config))?;
@@ -472,7 +478,7 @@ fn check(args: &ImportArgs) -> Result<ExitCode, Failure> {
     Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILED) })
 }
 
-/// `zoo-server export`.
+/// Runs `zoo-server export`, which writes this server's data in Apache's format.
 pub(super) fn export(args: &ExportArgs) -> ExitCode {
     ended(with_folders(&args.config, export_now))
 }
@@ -508,7 +514,7 @@ fn export_now(config: &Config, options: &Options) -> Result<ExitCode, Failure> {
             });
         }
     };
-    // Remove the `USED` marker, because `version-2` is up to date again.
+    // Apache's `version-2` folder is up to date again, so remove the `USED` marker, which says that it is outdated.
     let _ = forget_use(&config.storage.data_dir);
     say(&format!(
         "{APACHE_FOLDER} is ready for an Apache server: {znodes} znodes and {sessions} sessions at {zxid}; the last {records} transactions are \

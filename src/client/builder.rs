@@ -109,15 +109,15 @@ impl Builder {
         self
     }
 
-    /// Sets a function that receives every change of the connection and every watch event. It runs on the client's
-    /// background thread, so it must not block or wait for a response from the same client. A panic in it closes
-    /// the client.
+    /// Sets a function that is called for every change of the connection state and for every watch event. The function
+    /// runs on the client's background thread, so it must not block or wait for a response from the same client. If it
+    /// panics, the client is closed.
     pub fn listener(mut self, listener: impl Fn(&Event) + Send + Sync + 'static) -> Self {
         self.options.listener = Some(Arc::new(listener));
         self
     }
 
-    /// Opens a session, and blocks until the server has accepted it and all identities.
+    /// Opens a session, and blocks until the server has accepted the session and all of the client's credentials.
     ///
     /// # Errors
     /// If the connect string is invalid, no server opens a session in time, or the server rejects an identity.

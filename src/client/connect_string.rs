@@ -46,7 +46,8 @@ impl ConnectString {
         path::validate(path).map(|()| self.prepend_chroot(path))
     }
 
-    /// Like [`server_path`](Self::server_path). `/a/` is valid for a sequential znode, because the server appends a number.
+    /// Like [`server_path`](Self::server_path), but allows a trailing slash (`/a/`) for a sequential znode, because the
+    /// server appends a number.
     pub(super) fn server_path_for_create(&self, path: &str, mode: CreateMode) -> Result<String, InvalidPath> {
         if mode.is_sequential() {
             path::validate(&format!("{path}1")).map(|()| self.prepend_chroot(path))
@@ -79,7 +80,7 @@ fn parse_host(text: &str) -> Result<HostPort, ErrorKind> {
             let (host, rest) = rest.split_once(']').ok_or_else(bad)?;
             (host, if rest.is_empty() { None } else { Some(rest.strip_prefix(':').ok_or_else(bad)?) })
         }
-        // More than one colon and no brackets is a bare IPv6 address.
+        // Text with several colons and no brackets is an IPv6 address without a port.
         None if text.matches(':').count() > 1 => (text, None),
         None => text.split_once(':').map_or((text, None), |(host, port)| (host, Some(port))),
     };

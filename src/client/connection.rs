@@ -185,7 +185,7 @@ impl Connection<'_> {
         }
     }
 
-    /// Returns the time until the next ping is due.
+    /// Sends a ping if nothing has been sent for `interval`. Returns the time until the next ping is due.
     fn ping_if_idle(&self, interval: Duration) -> Duration {
         // If the writer is locked, a caller is sending a request, and no ping is needed.
         let mut guard = self.shared.try_writer();
@@ -267,7 +267,8 @@ fn handle_response(shared: &Shared, header: &ReplyHeader, body: &[u8]) -> io::Re
 /// The first frames on a new connection: identities, watches, then queued requests.
 fn take_first_frames(state: &mut State) -> Vec<u8> {
     let mut out = Vec::new();
-    // Auth responses are matched to callers by order. Resent identities come first and have no caller: queue `None`.
+    // Auth responses are assigned to waiting callers in order. Identities from earlier connections are sent first, and
+    // no caller waits for them. So queue a `None` for each.
     for _ in state.pending_auths.len()..state.identities.len() {
         state.pending_auths.push_front(None);
     }

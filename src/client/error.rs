@@ -65,7 +65,7 @@ pub enum ErrorKind {
     /// The server rejected the request, the request timed out, or the connection or session ended.
     #[error("{} ({})", explain(*.0), .0)]
     Code(ErrorCode),
-    /// No server could be reached. The text lists each address with its problem. Nothing was sent. Its code is
+    /// No server could be reached, so nothing was sent. The text lists each address with its problem. The error code is
     /// [`ErrorCode::CONNECTION_LOSS`].
     #[error("cannot connect to {0}")]
     Unreachable(String),

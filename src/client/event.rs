@@ -22,21 +22,21 @@ pub struct WatchEvent {
     pub kind: EventType,
     /// The znode's path, relative to the chroot.
     pub path: String,
-    /// The transaction that made the change. `None` for the removal of a watch, and if the server does not
-    /// report it, as for a change that happened while the client was disconnected.
+    /// The transaction that made the change. `None` if the event reports the removal of a watch. Also `None` if the
+    /// server sends no zxid, for example when the change happened while the client was disconnected.
     pub zxid: Option<Zxid>,
 }
 
 /// The state of the connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ConnectionState {
-    /// Looking for a server.
+    /// The client is trying to connect to a server.
     Connecting,
     /// Connected to a server with a quorum.
     Connected,
     /// Connected to a server without a quorum.
     ConnectedReadOnly,
-    /// The session expired while disconnected. This state is final.
+    /// The session expired while the client was disconnected. This state is final.
     Expired,
     /// The server rejected the credentials. This state is final.
     AuthFailed,

@@ -21,7 +21,8 @@ pub fn four_letter_command(
     exchange(host, command.as_bytes(), tls, timeout)
 }
 
-/// Sends `request` on a new connection, and returns up to 1 MiB of what the server sends until it closes.
+/// Sends `request` on a new connection, and reads until the server closes the connection. Returns at most 1 MiB of the
+/// response.
 pub(crate) fn exchange(
     host: &HostPort,
     request: &[u8],

@@ -1,4 +1,5 @@
-//! Framing: writes requests as frames, and splits a byte stream into frames. The load generator shares these functions.
+//! Framing: writes requests as frames, and splits a byte stream into frames. The load generator also uses these
+//! functions.
 
 use std::io::{self, ErrorKind, Read};
 

@@ -18,7 +18,7 @@ use crate::wire::error_code::ErrorCode;
 use crate::wire::header::Xid;
 use crate::wire::op::OpCode;
 
-/// Maximum number of pending requests. Further callers block.
+/// Maximum number of requests that wait for a response. At this limit, a caller that submits another request blocks.
 const PENDING_MAX: usize = 10_000;
 
 /// How long `close` waits for the server's confirmation.
@@ -103,7 +103,7 @@ impl Client {
         if state.is_connected()
             && let Ok(ticket) = self.submit(OpCode::CLOSE_SESSION, None, |_| {})
         {
-            // The client closes regardless of the result.
+            // Ignore the result, because the client closes in any case.
             let _ = Ticket { timeout: Some(CLOSE_TIMEOUT), ..ticket }.wait();
         }
         self.stop_thread();

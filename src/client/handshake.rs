@@ -15,7 +15,7 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
-    /// Requests a new session.
+    /// The credentials that a client sends to request a new session.
     pub(crate) const NONE: Self = Self { session: SessionId::NONE, password: [0; PASSWORD_LEN] };
 }
 

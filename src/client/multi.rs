@@ -97,7 +97,7 @@ pub enum MultiOutcome {
     Created(String, Option<Stat>),
     /// The znode was deleted.
     Deleted,
-    /// The znode's new stat.
+    /// The znode's stat after its data was set.
     Set(Stat),
     /// The version matched.
     Checked,

@@ -17,7 +17,7 @@ use crate::wire::stat::Stat;
 /// The znode with the ensemble's configuration. A chroot does not apply to it.
 const CONFIG_PATH: &str = "/zookeeper/config";
 
-/// The version that matches every version.
+/// The expected version that tells the server to skip the version check.
 pub(super) const ANY_VERSION: i32 = -1;
 
 /// Data that may be null, with its stat.
@@ -167,8 +167,8 @@ impl Client {
         })
     }
 
-    /// Like [`children_and_stat`](Self::children_and_stat), and watches for the next change of the list or the znode's
-    /// deletion.
+    /// Like [`children_and_stat`](Self::children_and_stat), but also sets a watch. It fires when the list of children
+    /// changes or the znode is deleted.
     pub fn children_and_watch(&self, path: &str) -> Result<(Vec<String>, Stat, Watch), Error> {
         self.on_path("children", path, |at| {
             let (new, watch) = NewWatch::new(WatchKind::Child, at.clone());

@@ -1,7 +1,7 @@
 //! The state that callers share with the background thread.
 //!
-//! Lock order: the writer, then the state. The background thread never waits for the writer while it reads. It
-//! therefore keeps reading responses even if a caller is blocked in a write.
+//! Lock order: take the writer lock before the state lock. While the background thread reads, it never waits for the
+//! writer lock. It therefore keeps reading responses even if a caller is blocked in a write.
 
 use std::collections::VecDeque;
 use std::io::Write;
@@ -92,7 +92,7 @@ impl Writer {
 
 /// What the background thread is currently blocked on. Each case needs a different way to stop the thread.
 pub(super) enum Activity {
-    /// The thread waits on the condition variable, or does not block.
+    /// The thread is waiting on the condition variable, or it is not blocked at all.
     Idle,
     /// The thread resolves a name or connects. This cannot be interrupted before it times out.
     Dialing,
@@ -108,7 +108,7 @@ pub(super) struct State {
     pub(super) timeout: Duration,
     pub(super) last_zxid: Zxid,
     pub(super) last_xid: i32,
-    /// The pending requests in xid order, which is also the order of the responses.
+    /// The unanswered requests in xid order, which is also the order of the responses.
     pub(super) pending: VecDeque<Pending>,
     /// The frames of pending requests that were submitted while disconnected.
     pub(super) unsent: Vec<u8>,
@@ -170,7 +170,7 @@ impl Shared {
         self.writer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns `None` while another thread writes.
+    /// Locks the writer without blocking. Returns `None` while another thread writes.
     pub(super) fn try_writer(&self) -> Option<MutexGuard<'_, Option<Writer>>> {
         self.writer.try_lock().ok()
     }
@@ -220,7 +220,7 @@ impl Shared {
         self.fail_pending(state);
     }
 
-    /// Fails all pending requests with the error for `state`.
+    /// Fails all unanswered requests with the error that corresponds to the current `state`.
     pub(super) fn fail_pending(&self, mut state: MutexGuard<'_, State>) {
         let failure = state.failure();
         let State { unsent, pending, pending_auths, .. } = &mut *state;

@@ -74,7 +74,7 @@ impl Stream {
         let _ = self.socket.as_ref().write_all(&alert);
     }
 
-    /// The same connection for another thread, which may write while this one reads.
+    /// Returns a second handle to this connection, so that another thread can write while this thread reads.
     pub(super) fn writing_half(&self) -> Self {
         Self { socket: Arc::clone(&self.socket), tls: self.tls.clone(), opened: Vec::new(), read: 0 }
     }
@@ -139,7 +139,7 @@ pub(super) fn invalid_data(problem: impl Into<Box<dyn std::error::Error + Send +
     io::Error::new(ErrorKind::InvalidData, problem)
 }
 
-/// Tries each address of a host.
+/// Connects to the first address of `host` that accepts. Each attempt may take up to `wait`.
 fn connect(host: &HostPort, wait: Duration) -> io::Result<TcpStream> {
     let mut last = None;
     for address in (host.host.as_str(), host.port).to_socket_addrs()? {

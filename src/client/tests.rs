@@ -1,4 +1,4 @@
-//! The client on a real socket, against a scripted server and against a real one.
+//! Tests of the client over a real socket, against a scripted server and against a real server.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -52,7 +52,7 @@ impl Peer {
         payload
     }
 
-    /// Reads the connect request, and responds with `timeout_ms`.
+    /// Reads the connect request, and grants `session` with a timeout of `timeout_ms`.
     fn handshake(&mut self, session: i64, timeout_ms: i32) -> (SessionId, Zxid) {
         let payload = self.frame();
         let request = ConnectRequest::decode(&mut Reader::new(&payload)).expect("a connect request");

@@ -33,24 +33,24 @@ pub enum AddWatchMode {
 pub enum WatcherType {
     /// Set by `children_and_watch`.
     Children = 1,
-    /// Set by `get_and_watch` or `exists_and_watch`.
+    /// Watches of every type.
     Data = 2,
-    /// All of them.
+    /// Watches of every type.
     Any = 3,
     /// Set by `watch`, for one znode.
     Persistent = 4,
-    /// Set by `watch`, for a znode and its descendants.
+    /// A persistent watch on a znode and its descendants. `Client::watch` sets it.
     PersistentRecursive = 5,
 }
 
 /// The kind of a watch. The client keeps one table for each kind, because `setWatches2` has one path list for each.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum WatchKind {
-    /// `getData`, or `exists` on an existing znode.
+    /// A watch set by `getData`, or by `exists` on an existing znode.
     Data,
     /// `exists` on a missing znode.
     Exist,
-    /// `getChildren`.
+    /// A watch set by `getChildren`.
     Child,
     /// `addWatch` on one znode.
     Persistent,

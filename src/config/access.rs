@@ -16,11 +16,11 @@ pub struct AccessConfig {
     /// schemes, it may only send authentication requests. The server answers any other request with
     /// SESSIONCLOSEDREQUIRESASLAUTH and closes the connection. If the set is empty, authentication is optional.
     pub enforced_schemes: BTreeSet<String>,
-    /// `skipACL`: no access is ever checked.
+    /// Whether all ACL checks are skipped (`skipACL`).
     pub skip_acl: bool,
-    /// `DigestAuthenticationProvider.enabled`.
+    /// `DigestAuthenticationProvider.enabled`: whether clients may authenticate with the `digest` scheme.
     pub digest_enabled: bool,
-    /// `DigestAuthenticationProvider.digestAlg`.
+    /// `DigestAuthenticationProvider.digestAlg`: the hash algorithm for passwords of the `digest` scheme.
     pub digest_algorithm: DigestAlgorithm,
     /// `DigestAuthenticationProvider.superDigest`, `user:base64(hash(user:password))`: this identity has all
     /// permissions.

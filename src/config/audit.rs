@@ -18,14 +18,14 @@ const BACKUPS_DEFAULT: u32 = 10;
 const QUEUE_KIB_DEFAULT: u32 = 64 << 10;
 const QUEUE_KIB_MIN: u32 = 64;
 
-/// An enabled audit log.
+/// The settings of an enabled audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuditConfig {
-    /// `zoo.audit.output`, with the keys for the file and its rotation.
+    /// Where the audit log is written. It is set by `zoo.audit.output` and by the keys for the file and its rotation.
     pub destination: Destination,
     /// `zoo.audit.format`, if it is set.
     pub format: Option<Format>,
-    /// `zoo.audit.queueSizeInKb`, in bytes.
+    /// The size limit of the audit record queue (`zoo.audit.queueSizeInKb`), converted to bytes.
     pub queue_bytes_max: usize,
 }
 

@@ -9,8 +9,8 @@ use crate::admin::Whitelist;
 /// Client port and connection limits.
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
-    /// `clientPort` and `clientPortAddress`, or the client address of this server's own `server.N` line. `None` if there is only
-    /// the port for TLS.
+    /// The address for plaintext clients. It comes from `clientPort` and `clientPortAddress`, or from this server's own
+    /// `server.N` line. `None` if only the TLS port is configured.
     pub listen: Option<Listen>,
     /// `clientPortListenBacklog`. With `None`, the server uses its own default (Java's default is 50).
     pub listen_backlog: Option<u32>,
@@ -22,7 +22,7 @@ pub struct ClientConfig {
     pub sessionless_timeout_ms: u32,
     /// `jute.maxbuffer`, bytes: a longer request is refused and its connection closed.
     pub request_len_max: u32,
-    /// `4lw.commands.whitelist`.
+    /// `4lw.commands.whitelist`: the four-letter commands that are enabled.
     pub four_letter_words: Whitelist,
 }
 

@@ -1,7 +1,8 @@
 //! TLS for the built-in clients (`shell`, `bench`), configured with zkCli's properties.
 //!
-//! Sources: `ZKClientConfig`, `ClientX509Util`, `X509Util`. In increasing order of precedence, settings come from
-//! zkCli's JVM flags (`CLIENT_JVMFLAGS`, `JVMFLAGS`), the `-client-configuration` file and the command line.
+//! The properties follow Apache's `ZKClientConfig`, `ClientX509Util` and `X509Util`. Settings come from zkCli's JVM
+//! flags (`CLIENT_JVMFLAGS`, `JVMFLAGS`), the `-client-configuration` file and the command line. A later source in this
+//! list overrides an earlier one.
 
 use std::fs;
 use std::path::Path;
@@ -17,7 +18,7 @@ use crate::tls::{Connector, HostNames, Keys, TlsError};
 pub const PRIVATE_KEY: &str = "zoo.ssl.privateKey.location";
 
 /// The files with the system's trusted certificates on Debian, Red Hat, SUSE and Alpine. If no trust store is
-/// configured, a client uses one of these files, where zkCli would use Java's default trust store.
+/// configured, a client uses one of these files. In that case, zkCli would use Java's default trust store.
 const SYSTEM_TRUST: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -28,11 +29,11 @@ const SYSTEM_TRUST: [&str; 4] = [
 /// Where a client's settings come from.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ClientSource<'a> {
-    /// JVM flags.
+    /// The JVM flags, as one string.
     pub java_flags: &'a str,
-    /// A file in Properties syntax.
+    /// The path of a settings file in Java's properties format.
     pub file: Option<&'a Path>,
-    /// Keys and values of the command line.
+    /// Key-value pairs from the command line.
     pub settings: &'a [(String, String)],
 }
 
@@ -84,7 +85,7 @@ fn read(source: ClientSource<'_>) -> Result<Settings, ConfigError> {
     Ok(settings)
 }
 
-/// The client's own certificate, if it has one.
+/// Loads the client's own certificate and private key. Returns `None` if no key store is configured.
 fn keys(settings: &mut Settings) -> Result<Option<Keys>, ConfigError> {
     let store = StoreSettings::keys(settings);
     let key = settings.text(PRIVATE_KEY);

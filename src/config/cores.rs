@@ -71,7 +71,8 @@ pub struct Cores {
     pub replica: usize,
     /// The core of the log thread.
     pub log: usize,
-    /// How long replica and log poll for work before they sleep, in microseconds. 0 disables spinning.
+    /// How long the replica thread and the log thread poll for work before they sleep, in microseconds. 0 disables this
+    /// polling.
     pub spin_us: u32,
 }
 
@@ -168,7 +169,8 @@ impl Cores {
             None => logs,
         };
         let free: Vec<_> = preferred.iter().copied().filter(|&core| core != replica && core != log).collect();
-        // Spread the shards over all cores if replica and log leave none free, or if two cores must run several shards.
+        // Spread the shards over all cores in two cases: the replica and the log thread leave no core free, or several
+        // shards must run with only two cores available.
         let is_crowded = free.is_empty() || available.len() == 2 && settings.shards.is_some_and(|shards| shards > 1);
         let mut count = free.len().max(1);
         let mut pool = if is_crowded { preferred } else { free };

@@ -23,7 +23,7 @@ const INITIALIZE: &str = "initialize";
 /// Marker file next to the snapshots. It records that a log exists, possibly in another folder.
 const LOG_EXPECTED: &str = "has-log";
 
-/// The folder of our files in `dir`.
+/// The subfolder of `dir` that holds this server's files.
 pub fn folder(dir: &Path) -> PathBuf {
     dir.join(FOLDER)
 }
@@ -145,12 +145,13 @@ pub fn check_voter(
 /// were copied by hand or the log is lost. The operator must confirm that the server may start anyway
 /// ([`take_initialize`]). Call this after [`prepare`].
 ///
-/// Returns true if the log is missing and the operator has confirmed the start with the `initialize` file. The operator
-/// creates the same file to declare an empty server new. A server without its log is not new, however: it may have lost
-/// writes together with the log. So if the result is true, the caller must not treat the member as new.
+/// Returns true if the log is missing and the operator has confirmed the start with the `initialize` file. That file
+/// normally declares an empty server to be new. If the result is true, however, the caller must not treat the member as
+/// new, because it may have lost writes together with its log.
 pub fn check_log(data_dir: &Path, data_log_dir: &Path, is_marked: bool) -> Result<bool, ConfigError> {
     let expected = folder(data_dir).join(LOG_EXPECTED);
-    // Accept segments misplaced in `dataDir` too. Opening the storage rejects them later, with a more helpful error.
+    // A segment misplaced in `dataDir` also passes this check. Opening the storage rejects it later, with a more
+    // helpful error.
     if has_segment(data_log_dir) || has_segment(data_dir) {
         return Ok(false);
     }
@@ -195,7 +196,7 @@ pub fn expect_log(data_dir: &Path, data_log_dir: &Path) {
     }
 }
 
-/// The names of our files in `dir`.
+/// The names of the files in this server's folder inside `dir`.
 fn names(dir: &Path) -> Vec<String> {
     let entries = fs::read_dir(folder(dir)).into_iter().flatten().flatten();
     entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()

@@ -73,7 +73,8 @@ fn shown(key: &str, value: &str) -> Shown {
     if has_more || SECRET_ENDINGS.iter().any(|end| key.ends_with(end)) { Shown::Key } else { Shown::KeyAndValue }
 }
 
-/// Masks a properties file. Every line keeps its number, and lines without secrets stay as they are.
+/// Returns the text of a properties file with its secrets masked. Line numbers are preserved. Comments are reduced to
+/// `#`.
 fn masked(bytes: &[u8]) -> String {
     let entries = properties::parse(bytes).unwrap_or_default();
     let text: String = bytes.iter().copied().map(char::from).collect();

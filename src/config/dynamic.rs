@@ -47,11 +47,12 @@ use crate::server::options::ConfigStore;
 /// Where reconfigurations save the membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigFiles {
-    /// In `dataDir`, because there is no zoo.cfg or the command line lists members.
+    /// The membership is saved in `dataDir`. This applies if there is no zoo.cfg, or if the command line lists the
+    /// members.
     None,
-    /// In this zoo.cfg until the first change, then in a dynamic file.
+    /// The membership is listed in this zoo.cfg. The first reconfiguration moves it to a dynamic file.
     Static(PathBuf),
-    /// In the dynamic file that this zoo.cfg points to.
+    /// The membership is saved in a dynamic file. The path is that of the zoo.cfg that points to the dynamic file.
     Dynamic(PathBuf),
 }
 
@@ -65,7 +66,8 @@ impl ConfigFiles {
     }
 }
 
-/// Prefix of the comment that stores this server's own `server.N` line if the configuration lacks it.
+/// Prefix of a comment line in a dynamic file. The comment preserves this server's own `server.N` line while the server
+/// is not in the configuration.
 const NOT_A_MEMBER: &str = "# not a member: ";
 
 /// Prefix of the comment lines in a dynamic file that record which members zoo.cfg listed when the file was written.
@@ -77,9 +79,9 @@ const NAME_DEFAULT: &str = "zoo.cfg";
 /// Saves one server's committed and proposed configurations in dynamic files.
 #[derive(Debug)]
 pub(super) struct DynamicFiles {
-    /// zoo.cfg, if reconfigurations may change it.
+    /// The path of zoo.cfg, or `None` if reconfigurations must not change that file.
     static_file: Option<PathBuf>,
-    /// `dataDir` joined with the file name of zoo.cfg. The paths of the dynamic files in `dataDir` are derived from it.
+    /// The base path for the dynamic files in `dataDir`, for example `<dataDir>/zoo.cfg`.
     in_data_dir: PathBuf,
     /// The `server.N` lines of zoo.cfg, formatted as comments. They are appended to each dynamic file in `dataDir`, so
     /// that `is_foreign` can recognize a volume that was copied from another machine.
@@ -96,20 +98,21 @@ struct Saved {
     last_seen: Option<i64>,
 }
 
-/// The name of one of the files beside zoo.cfg.
+/// The path of zoo.cfg with `suffix` appended.
 fn beside(static_file: &Path, suffix: &str) -> PathBuf {
     let mut name = static_file.as_os_str().to_owned();
     name.push(suffix);
     name.into()
 }
 
-/// Joins `dataDir` with the file name of zoo.cfg, for example `/data/zoo.cfg`. If the dynamic files cannot be written
-/// next to the real zoo.cfg, their paths are derived from this one, as in `/data/zoo.cfg.dynamic.next`.
+/// Returns the path that zoo.cfg would have in `dataDir`, for example `/data/zoo.cfg`. If the dynamic files cannot be
+/// written next to the real zoo.cfg, their paths are derived from the returned path, as in
+/// `/data/zoo.cfg.dynamic.next`.
 pub(super) fn in_data_dir(data_dir: &Path, static_file: Option<&Path>) -> PathBuf {
     data_dir.join(static_file.and_then(Path::file_name).unwrap_or_else(|| NAME_DEFAULT.as_ref()))
 }
 
-/// The path of the proposed configuration.
+/// The path of the file that holds the proposed configuration.
 pub(super) fn next_file(static_file: &Path) -> PathBuf {
     beside(static_file, ".dynamic.next")
 }
@@ -136,8 +139,8 @@ pub(super) fn is_foreign(file: &Path, my_id: ServerId, in_zoo_cfg: &Membership) 
     has_moved(&before.join("\n")) && has_moved(&text)
 }
 
-/// Returns the key and value of this server's own `server.N` line from the file's comment. The comment exists only if
-/// the configuration lacks that line.
+/// Returns the key and value of this server's own `server.N` line, read from the `# not a member:` comment in a dynamic
+/// file. The file has this comment only if its configuration does not include this server.
 pub(super) fn own_line(file: &Path) -> Option<(String, String)> {
     let bytes = fs::read(file).ok()?;
     let text = String::from_utf8_lossy(&bytes);
@@ -146,8 +149,9 @@ pub(super) fn own_line(file: &Path) -> Option<(String, String)> {
 }
 
 impl DynamicFiles {
-    /// Creates the store for a server that starts with the configurations `committed` and `last_seen` (proposed). `own`
-    /// is this server's `server.N` line from one of them, or from an earlier configuration if neither lists the server.
+    /// Creates the store for a server that starts with the committed configuration `committed` and the proposed
+    /// configuration `last_seen`. `own` is this server's `server.N` line. It comes from one of these two, or from an
+    /// earlier configuration if neither lists the server.
     pub(super) fn new(
         files: &ConfigFiles,
         data_dir: &Path,

@@ -2,7 +2,7 @@
 //!
 //! The `quorum` module defines the types and the syntax of `server.N`. The lines are read here so that errors can cite
 //! the line and the key. `group.N = a:b:c` and `weight.N = w` enable hierarchical quorums, where every participant is
-//! in exactly one group. Sources: `QuorumPeer.QuorumServer`, `QuorumMaj`, `QuorumHierarchical`.
+//! in exactly one group. The rules follow Apache's `QuorumPeer.QuorumServer`, `QuorumMaj` and `QuorumHierarchical`.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use super::error::{ConfigError, ErrorKind, Location};
 use crate::ids::ServerId;
 use crate::quorum::{MEMBERS_MAX, Member, Membership, QuorumError, QuorumErrorKind, Quorums};
 
-/// One line that describes the ensemble.
+/// One membership line of the configuration, such as `server.1=...`.
 #[derive(Clone, Debug)]
 pub(super) struct MemberLine {
     pub(super) key: String,
@@ -36,7 +36,7 @@ fn refused(error: QuorumError) -> ConfigError {
     ConfigError::new(kind, error.problem, error.advice)
 }
 
-/// Reads the lines whose keys begin with `server.`, `group`, `weight`, or are `version`.
+/// Parses the membership from the `version` line and the lines whose keys begin with `server.`, `group` or `weight`.
 pub(super) fn parse(lines: &[MemberLine], multi_address: bool) -> Result<Membership, ConfigError> {
     let mut members = BTreeMap::new();
     let mut groups = BTreeMap::new();
@@ -86,7 +86,7 @@ pub(super) fn parse_member(id: ServerId, line: &MemberLine, multi_address: bool)
         .map_err(|error| refused(error).key(&line.key).at(Some(line.place.clone())))
 }
 
-/// The version in these lines, or 0.
+/// Returns the configuration version from the last `version` line, or 0 if there is no such line.
 pub(super) fn version_of(lines: &[MemberLine]) -> Result<i64, ConfigError> {
     lines.iter().rfind(|line| line.key == "version").map_or(Ok(0), parse_version)
 }
@@ -111,7 +111,7 @@ fn parse_number(text: &str) -> Result<i64, ConfigError> {
     })
 }
 
-/// `String.split` of Java: empty strings at the end are dropped.
+/// Splits like Java's `String.split`, which drops empty strings at the end.
 fn java_split(text: &str, separator: char) -> Vec<&str> {
     let mut words: Vec<_> = text.split(separator).collect();
     while words.len() > 1 && words.last().is_some_and(|word| word.is_empty()) {

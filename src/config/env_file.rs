@@ -23,11 +23,11 @@ pub type Variables = BTreeMap<String, String>;
 pub(super) struct Problems {
     /// Numbers (from 1) of lines that are not plain assignments. For an `if` or a loop, only the first line is listed.
     pub(super) lines: Vec<usize>,
-    /// Variables that are used and not set.
+    /// Variables that the script uses although they are not set.
     pub(super) unset: BTreeSet<String>,
 }
 
-/// Carries out the plain assignments of `script`.
+/// Applies the plain variable assignments in `script` to `variables`.
 pub(super) fn assign(script: &str, variables: &mut Variables) -> Problems {
     let mut reader = Reader { rest: script, line: 1 };
     let mut problems = Problems::default();
@@ -50,7 +50,7 @@ pub(super) fn assign(script: &str, variables: &mut Variables) -> Problems {
     problems
 }
 
-/// Whether the script has more than plain assignments.
+/// Whether the script contains anything other than plain variable assignments.
 pub(super) fn needs_shell(script: &str) -> bool {
     !assign(script, &mut Variables::new()).lines.is_empty()
 }
@@ -69,7 +69,8 @@ fn execute(words: &[Word], variables: &mut Variables, unset: &mut BTreeSet<Strin
         return false;
     }
     for (word, (name, value)) in words.iter().filter_map(|word| Some((word, word.assignment()?))) {
-        // Report unset variables, except in two common, harmless cases: `X="$X more"`, and any `*JVMFLAGS` variable.
+        // Report references to unset variables, except in two common, harmless cases: `X="$X more"`, and any
+        // `*JVMFLAGS` variable.
         unset.extend(word.unset.iter().filter(|unset| unset.as_str() != name && !unset.ends_with("JVMFLAGS")).cloned());
         match name.strip_suffix('+') {
             Some(name) => variables.entry(name.to_owned()).or_default().push_str(value),
@@ -188,7 +189,7 @@ impl Reader<'_> {
         word
     }
 
-    /// Skips a command substitution up to its `end`.
+    /// Skips a command substitution, up to and including the closing character `end`.
     fn substitution(&mut self, end: char, word: &mut Word) {
         word.text.push(UNKNOWN);
         word.has_substitution = true;

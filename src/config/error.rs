@@ -10,7 +10,7 @@ use thiserror::Error;
 pub enum Location {
     /// A line of a file.
     Line {
-        /// The file as it was named.
+        /// The path of the file, in the form in which it was given.
         file: PathBuf,
         /// The line number, starting at 1.
         line: usize,
@@ -21,7 +21,7 @@ pub enum Location {
     CommandLine,
     /// The server's JVM flags in the environment.
     Environment,
-    /// A client's JVM flags in the environment.
+    /// The JVM flags of a client, from the environment variable `CLIENT_JVMFLAGS` or `JVMFLAGS`.
     ClientEnvironment,
 }
 
@@ -69,12 +69,12 @@ pub struct ConfigError {
     pub key: Option<String>,
     /// What is wrong.
     pub problem: String,
-    /// What to do about it.
+    /// How to fix the problem.
     pub advice: String,
 }
 
 impl ConfigError {
-    /// An error with no place and no key yet.
+    /// Creates an error that has no location and no key yet.
     pub(super) fn new(kind: ErrorKind, problem: impl Into<String>, advice: impl Into<String>) -> Self {
         Self { kind, place: None, key: None, problem: problem.into(), advice: advice.into() }
     }
@@ -90,7 +90,7 @@ impl ConfigError {
     }
 }
 
-/// `place: key: problem; advice`.
+/// Formats the error as `place: key: problem; advice`.
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(place) = &self.place {

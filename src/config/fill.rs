@@ -51,7 +51,7 @@ fn txn_bytes_max(request_len_max: usize) -> usize {
 pub struct Start {
     /// The start time.
     pub now: Instant,
-    /// Unpredictable random numbers.
+    /// Unpredictable random numbers: the tree's hash seed, the id for a new log, and the replica's random seed.
     pub random: [u64; 3],
     /// The values that `envi` reports.
     pub environment: EnvironmentStatus,
@@ -109,7 +109,8 @@ impl Config {
     pub fn http_options(&self, has_ipv6: bool) -> http::options::Options {
         let admin = self.http.admin.as_ref().map(|admin| http::options::AdminPort {
             address: address(admin.listen, has_ipv6),
-            // As in Apache, a member keeps running if this port cannot be opened: the quorum may need its vote.
+            // As in Apache, an ensemble member keeps running if the admin port cannot be opened, because the quorum may
+            // need the member's vote.
             is_required: admin.is_port_explicit && self.quorum.is_none(),
             transport: admin.transport.clone(),
         });

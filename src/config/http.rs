@@ -1,6 +1,6 @@
 //! The HTTP ports: the admin server and the Prometheus endpoint.
 //!
-//! Sources: `AdminServerFactory`, `JettyAdminServer`, `PrometheusMetricsProvider`.
+//! The settings follow Apache's `AdminServerFactory`, `JettyAdminServer` and `PrometheusMetricsProvider`.
 
 use std::path::Path;
 use std::time::Duration;
@@ -36,17 +36,18 @@ pub struct HttpConfig {
     pub metrics: Option<Listen>,
     /// `metricsProvider.exportJvmInfo`: whether `/metrics` includes the `process_*` metrics.
     pub exports_process: bool,
-    /// `admin.commandURL`, with a leading slash and no trailing one.
+    /// The URL path of the admin commands (`admin.commandURL`), with a leading slash and no trailing slash.
     pub command_path: String,
-    /// `admin.console.*`.
+    /// `admin.console.*`: what the web console allows, and where it asks members for their status.
     pub console: Policy,
-    /// `admin.idleTimeout`.
+    /// `admin.idleTimeout`: an HTTP connection that transfers nothing for this long is closed.
     pub idle_timeout: Duration,
-    /// `admin.snapshot.enabled`.
+    /// Access to the `snapshot` admin command, set by `admin.snapshot.enabled`.
     pub snapshot: Access,
-    /// `admin.restore.enabled`.
+    /// `admin.restore.enabled`: who may run the `restore` command.
     pub restore: Access,
-    /// `admin.rateLimiterIntervalInMS`.
+    /// `admin.rateLimiterIntervalInMS`: the minimum time between two `snapshot` commands, and between two `restore`
+    /// commands.
     pub rate_limit_interval: Duration,
     /// The configuration as the admin commands show it.
     pub disclosure: Disclosure,
@@ -59,7 +60,8 @@ pub struct AdminConfig {
     pub listen: Listen,
     /// Whether `admin.serverPort` is set.
     pub is_port_explicit: bool,
-    /// `admin.portUnification` and `admin.forceHttps`, with the keys for TLS.
+    /// Whether the port serves HTTP, HTTPS or both, as set by `admin.portUnification` and `admin.forceHttps`. Includes
+    /// the TLS configuration.
     pub transport: Transport,
 }
 

@@ -1,4 +1,5 @@
-//! The file of `java.security.auth.login.config`: named sections with login modules and their options (Java's `ConfigFile`).
+//! Parses the JAAS file that `java.security.auth.login.config` names. It consists of named sections with login modules
+//! and their options (Java's `ConfigFile`).
 //!
 //! ```text
 //!  Server {
@@ -30,7 +31,7 @@ pub(super) struct JaasError {
     problem: String,
 }
 
-/// All sections by name.
+/// Parses a JAAS file. Returns the login modules of each section, by section name.
 pub(super) fn parse(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, JaasError> {
     let mut words = Words { rest: text, line: 1 };
     let mut sections = BTreeMap::new();
@@ -170,7 +171,7 @@ impl Words<'_> {
                     Some('a') => '\u{7}',
                     Some('v') => '\u{b}',
                     Some(digit @ '0'..='7') => {
-                        // One to three octal digits, at most 0377.
+                        // An octal escape has one to three digits and a value of at most 0377.
                         let max = if digit <= '3' { 2 } else { 1 };
                         let mut code = u32::from(digit) - u32::from('0');
                         for _ in 0..max {

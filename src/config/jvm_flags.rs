@@ -4,7 +4,7 @@
 //! `-Dzookeeper.KEY=VALUE` is equivalent to `KEY=VALUE` in zoo.cfg, unless Apache's server reads that key only from the
 //! file. A few properties have no `zookeeper.` prefix. All other flags are ignored.
 //!
-//! The variables come from the environment and from the scripts beside zoo.cfg ([`env_file`]).
+//! `SERVER_JVMFLAGS` and `JVMFLAGS` are read from the environment and from the scripts next to zoo.cfg ([`env_file`]).
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -16,7 +16,7 @@ use super::notices::{Notice, NoticeKind};
 /// The variables of the environment, in the order in which `zkServer.sh` joins them.
 const VARIABLES: [&str; 2] = ["SERVER_JVMFLAGS", "JVMFLAGS"];
 
-/// Properties whose names do not begin with `zookeeper.`.
+/// The recognized Java system properties whose names do not begin with `zookeeper.`.
 const OWN_NAMES: &[&str] = &[
     "java.security.auth.login.config",
     "jute.maxbuffer",
@@ -72,22 +72,22 @@ const PROTECTIONS: &[(&str, &str)] =
 /// Prefixes of the properties that configure Apache's loggers. This server ignores them, except for `AUDIT_FILE`.
 const LOGGERS: &[&str] = &["auditlog.", "console.", "log.", "root.logger", "tracelog."];
 
-/// The properties of Apache's loggers that locate the audit log.
+/// The properties of Apache's loggers that set the path of the audit log.
 const AUDIT_FILE: &[&str] = &["auditlog.file", "log.dir"];
 
-/// Flags for monitoring that does not work with this server, which runs without a Java virtual machine.
+/// JVM flags that enable monitoring. They have no effect, because this server runs without a Java virtual machine.
 const MONITORING: &[&str] = &["-javaagent", "-Dcom.sun.management.jmxremote"];
 
 const MONITORING_TEXT: &str = "ignored, this server has no Java agents and no JMX. Use the four-letter command \
     mntr on the client port instead, as the ZooKeeper plugins of Telegraf, Datadog and \
     OpenTelemetry do";
 
-/// The flags, and where they were found.
+/// The JVM flags, and their sources: the environment and the scripts next to zoo.cfg.
 pub(super) struct Flags {
     all: String,
     /// The flags from the environment only.
     environment: String,
-    /// The scripts that were read.
+    /// The path and text of each script that was read.
     scripts: Vec<(PathBuf, String)>,
 }
 
@@ -132,9 +132,9 @@ impl Flags {
         settings(&self.all).map(|(flag, key, value)| (key, value, self.place(flag)))
     }
 
-    /// Fails if a script contains a flag that turns on one of the `PROTECTIONS`, and the script cannot be evaluated
-    /// without a shell. For example, the flag may be inside an `if`. The server could then miss the flag and run
-    /// unprotected. The check skips a key that already has a value from any source, as reported by `is_set`.
+    /// Fails if only a shell could tell whether a script turns on one of the `PROTECTIONS`. For example, the flag may
+    /// be inside an `if`. The server could miss such a flag and run unprotected. The check skips a key that already has
+    /// a value from any source, as reported by `is_set`.
     pub(super) fn check_protections(&self, is_set: impl Fn(&str) -> bool) -> Result<(), ConfigError> {
         for (key, off) in PROTECTIONS.iter().filter(|(key, _)| !is_set(key)) {
             let flag = format!("-Dzookeeper.{key}=");
@@ -167,7 +167,7 @@ impl Flags {
         found.unwrap_or(Location::Environment)
     }
 
-    /// Notices about JVM monitoring that is configured but cannot work here.
+    /// Returns notices about JVM monitoring settings, which have no effect on this server.
     fn monitoring(&self, variables: &Variables) -> Vec<Notice> {
         let notice = |key: &str, place| Notice {
             kind: NoticeKind::Different,
@@ -216,8 +216,8 @@ fn problem_text(problems: &env_file::Problems) -> Option<String> {
     (!parts.is_empty()).then(|| parts.join("; "))
 }
 
-/// Returns the flags with their keys and values, in order. Quotes do not keep words together, because `zkServer.sh`
-/// lets the shell split the flags at every whitespace.
+/// Returns the flags that set a configuration key, in order, as `(flag, key, value)`. Flags are split at all
+/// whitespace, even inside quotes, because that is how the shell splits them in `zkServer.sh`.
 fn settings(flags: &str) -> impl Iterator<Item = (&str, &str, &str)> {
     flags.split_ascii_whitespace().filter_map(|flag| {
         let (name, value) = flag.strip_prefix("-D")?.split_once('=')?;

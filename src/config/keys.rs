@@ -5,7 +5,7 @@
 
 use super::notices::NoticeKind;
 
-/// What a key does here.
+/// The effect that a configuration key has on this server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Effect {
     /// The key takes effect.
@@ -194,8 +194,8 @@ pub(super) const ACTS: &[&str] = &[
     "zoo.spin",
 ];
 
-/// Security keys that this server ignores. A key must not be listed here if ignoring it would admit clients without the
-/// requested check. Such a key must either take effect or cause an error (see `load`).
+/// Security settings that this server ignores. Do not list a setting here if ignoring it would let clients bypass a
+/// check that the operator configured. Such a setting must either take effect or cause an error (see `load`).
 const UNPROTECTED: &[&str] = &["IPAuthenticationProvider.usexforwardedfor", "fips-mode"];
 
 const NOT_BUILT: &[&str] = &[
@@ -356,7 +356,8 @@ mod tests {
         assert!(all.windows(2).all(|two| two[0] != two[1]));
     }
 
-    /// Keys that have an effect but are not in `ACTS`, because `effect` matches them separately.
+    /// Keys that have an effect but are not listed in `ACTS`, because the function `effect` handles them as special
+    /// cases.
     const FAMILIES: &[&str] = &["server.N", "group.N", "weight.N", "authProvider.N", "superUser", "superUser.N"];
 
     /// The first column of every table in the configuration guide.

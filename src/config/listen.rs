@@ -11,7 +11,7 @@ use crate::quorum::HostPort;
 /// An address of this machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Host {
-    /// The address without its zone.
+    /// The IP address, without any IPv6 zone suffix such as `%eth0`.
     pub ip: IpAddr,
     /// The number of the interface to which a link-local IPv6 address belongs (`fe80::1%eth0`); 0 for all other addresses.
     pub zone: u32,
@@ -40,7 +40,7 @@ impl From<SocketAddr> for Host {
 /// An address to listen on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Listen {
-    /// `None`: all interfaces, IPv6 and IPv4.
+    /// The host to listen on. `None` means all interfaces, both IPv6 and IPv4.
     pub host: Option<Host>,
     /// TCP port; 0 lets the system choose.
     pub port: u16,
@@ -133,7 +133,8 @@ pub(super) fn client_address(
     Ok(listen)
 }
 
-/// The address of `host`, IPv4 first as in Java; `None` for all interfaces.
+/// Resolves `host` to an address, preferring IPv4 as Java does. Returns `None` for the wildcard address, which means
+/// all interfaces.
 fn resolve(host: &str) -> Result<Option<Host>, String> {
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     let addresses: Vec<SocketAddr> =

@@ -1,7 +1,7 @@
-//! Reading a configuration from its source, in Apache's order of checks.
+//! Loads a configuration, and checks it in the same order as Apache.
 //!
-//! Sources: `QuorumPeerConfig.parseProperties` and `parseDynamicConfig`, `ServerConfig.parse`, `ZooKeeperServerMain`, and the
-//! classes that read the system properties.
+//! The checks follow these parts of Apache ZooKeeper: `QuorumPeerConfig.parseProperties` and `parseDynamicConfig`,
+//! `ServerConfig.parse`, `ZooKeeperServerMain`, and the classes that read the system properties.
 
 use std::path::{Path, PathBuf};
 
@@ -33,21 +33,21 @@ pub enum Source {
     File(PathBuf),
     /// The four arguments of Apache's `ZooKeeperServerMain`.
     Arguments {
-        /// Client port, on all interfaces.
+        /// The client port. The server listens on all interfaces.
         port: u16,
         /// `dataDir`.
         data_dir: PathBuf,
-        /// `tickTime`.
+        /// The length of a tick (`tickTime`), in milliseconds.
         tick_ms: Option<i32>,
         /// `maxClientCnxns`; no limit if it is not given, as in Apache's server.
         max_client_cnxns: Option<i32>,
     },
 }
 
-/// The client port if there is no file.
+/// The client port if there is no configuration file.
 const PORT_DEFAULT: &str = "2181";
 
-/// The data folder if there is no file.
+/// The data folder of a server that runs without a configuration file.
 const DATA_DIR_DEFAULT: &str = "data";
 
 /// Reads the source, then applies `overrides`: key-value pairs from the command line.

@@ -24,7 +24,7 @@ pub(super) struct MemberLines {
     file: Option<PathBuf>,
     /// Whether `file` is in `dataDir`. If so, the members in zoo.cfg are out of date.
     is_in_data_dir: bool,
-    /// Whether the command line or the environment names members, too.
+    /// Whether any members are listed on the command line or in the environment.
     is_said_elsewhere: bool,
 }
 
@@ -40,8 +40,8 @@ pub(super) struct Own {
 }
 
 impl MemberLines {
-    /// Starts from the membership lines of zoo.cfg and the command line (`lines`), and looks for a newer configuration
-    /// in the dynamic files.
+    /// Reads the ensemble's membership. Uses the membership `lines` from zoo.cfg and the command line, unless a dynamic
+    /// configuration file overrides them.
     pub(super) fn read(
         settings: &mut Settings,
         lines: Vec<MemberLine>,
@@ -117,9 +117,9 @@ impl MemberLines {
         self.is_in_data_dir
     }
 
-    /// Returns where reconfigurations save the members. If the command line lists members, reconfigurations leave
-    /// zoo.cfg unchanged and save in `dataDir`. A rewritten zoo.cfg would contradict the command line at the next
-    /// start.
+    /// Returns the files in which reconfigurations save the members. If the command line lists members,
+    /// reconfigurations save them in `dataDir` and leave zoo.cfg unchanged. A rewritten zoo.cfg would contradict the
+    /// command line at the next start.
     pub(super) fn files(&self, settings: &mut Settings, zoo_cfg: Option<&Path>) -> ConfigFiles {
         match (zoo_cfg.map(Path::to_owned), settings.text("dynamicConfigFile")) {
             (Some(file), None) if !self.is_said_elsewhere => ConfigFiles::Static(file),
@@ -131,8 +131,8 @@ impl MemberLines {
     }
 }
 
-/// Returns the membership lines from zoo.cfg or from its `dynamicConfigFile`. In the second case, also returns the path
-/// of that file.
+/// Returns the membership lines from zoo.cfg or from its `dynamicConfigFile`. If they come from the
+/// `dynamicConfigFile`, also returns its path.
 fn of_zoo_cfg(
     settings: &mut Settings,
     lines: Vec<MemberLine>,
@@ -185,8 +185,8 @@ fn of_dynamic_file(file: &Path, version: Option<i64>) -> Result<Vec<MemberLine>,
     Ok(lines)
 }
 
-/// Returns the newest dynamic file in `dataDir`, if it is newer than `version`, the version of zoo.cfg. Adds a notice
-/// for each ignored file.
+/// Returns the newest usable dynamic configuration file in `dataDir` that is newer than zoo.cfg. `version` is the
+/// configuration version of zoo.cfg. Adds a notice if a newer file has to be ignored.
 fn saved_in_data_dir(
     settings: &mut Settings,
     in_data_dir: &Path,
@@ -221,9 +221,9 @@ fn saved_in_data_dir(
 /// Returns the newest proposed configuration, if it is newer than the committed one.
 ///
 /// Before ZOOKEEPER-3829, Apache's servers wrote a proposed configuration at the start of an epoch and left its file
-/// behind, regardless of `reconfigEnabled`. Such a proposal does not come from a reconfiguration and changes no
-/// members. Its version is a zxid with counter 0. This function ignores such a proposal if the committed configuration
-/// has no version.
+/// behind, regardless of `reconfigEnabled`. Such a leftover changes no members, because it does not come from a
+/// reconfiguration. It is recognized by its version, which is a zxid with counter 0. This function ignores the leftover
+/// if the committed configuration has no version.
 fn proposed<'a>(
     committed: &[MemberLine],
     places: impl Iterator<Item = &'a Path>,

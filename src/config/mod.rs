@@ -99,7 +99,7 @@ pub struct Config {
     pub tree: TreeConfig,
     /// Where and how data is kept.
     pub storage: StorageConfig,
-    /// Which thread runs where.
+    /// The assignment of threads to CPU cores.
     pub cores: Cores,
     /// `myid`, if there is such a file.
     pub my_id: Option<i64>,
@@ -109,8 +109,8 @@ pub struct Config {
     pub notices: Notices,
 }
 
-/// Copies zoo.cfg to `zoo.cfg.bak` if reconfigurations may rewrite it. Like Apache's server, does so at every start
-/// while zoo.cfg lists the members. A failure is only logged.
+/// Copies zoo.cfg to `zoo.cfg.bak` if reconfigurations may rewrite it. Like Apache, the server makes this copy at every
+/// start, as long as zoo.cfg itself lists the members. A failure is only logged.
 pub fn back_up(config: &Config) {
     if config.tree.reconfig_enabled
         && let Some(quorum) = &config.quorum

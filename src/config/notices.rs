@@ -1,6 +1,7 @@
 //! Warnings about a valid configuration, such as ignored keys and adjusted values.
 //!
-//! They are logged once at startup. Keys of the same kind share a line, because an old Apache zoo.cfg may have dozens.
+//! The warnings are logged once at startup. Keys with the same kind of warning share a log line, because an old Apache
+//! zoo.cfg may have dozens of them.
 
 use super::error::Location;
 
@@ -32,7 +33,7 @@ pub struct Notice {
     pub key: String,
     /// Where it was set.
     pub place: Option<Location>,
-    /// Details; empty if the kind is explanation enough.
+    /// Further details. Empty if the kind of notice needs no explanation.
     pub text: String,
 }
 

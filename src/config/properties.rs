@@ -4,9 +4,10 @@
 //! the next, whose leading whitespace is dropped. A joined line has a key, a separator and a value. The separator is
 //! whitespace, or one `=` or `:` with optional whitespace. The value includes trailing whitespace.
 //!
-//! A leading `#` or `!` starts a comment, which cannot be continued. `\t`, `\n`, `\r`, `\f` and `\uXXXX` are escapes,
-//! and any other escaped character stands for itself. The encoding is ISO-8859-1. Source:
-//! `java.util.Properties.load(InputStream)`, as ZooKeeper's `QuorumPeerConfig` calls it.
+//! A leading `#` or `!` starts a comment. A trailing backslash does not continue a comment on the next line. `\t`,
+//! `\n`, `\r`, `\f` and `\uXXXX` are escapes, and any other escaped character stands for itself. The encoding is
+//! ISO-8859-1. These rules come from `java.util.Properties.load(InputStream)`, which ZooKeeper's `QuorumPeerConfig`
+//! calls.
 
 use thiserror::Error;
 
@@ -19,7 +20,7 @@ pub struct Entry {
     pub value: String,
     /// The natural line on which the entry begins, counted from 1.
     pub line: usize,
-    /// The natural line on which the entry ends.
+    /// The number of the physical line on which the entry ends.
     pub last_line: usize,
 }
 
@@ -27,7 +28,7 @@ pub struct Entry {
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("a \\u that is not followed by four hexadecimal digits")]
 pub struct MalformedEscape {
-    /// The natural line on which the entry begins, from 1.
+    /// The physical line on which the entry begins, counted from 1.
     pub line: usize,
 }
 
@@ -53,7 +54,7 @@ struct LogicalLines<'a> {
     bytes: &'a [u8],
     position: usize,
     line: usize,
-    /// The natural line that was read last.
+    /// The number of the physical line that was read last.
     last_line: usize,
 }
 
@@ -67,7 +68,8 @@ impl<'a> LogicalLines<'a> {
             let (natural, ended) = self.natural_line()?;
             self.last_line = self.line - usize::from(ended);
             let natural = trim_start(natural);
-            // As in Java, skip blank lines and comments while the entry is empty. A line with only `\` leaves it empty.
+            // As in Java, skip blank lines and comments until the entry has some text. A line with only `\` adds no
+            // text, so skipping continues after it.
             if text.is_empty() {
                 begin = self.line - usize::from(ended);
                 if natural.is_empty() || natural[0] == b'#' || natural[0] == b'!' {
@@ -81,7 +83,8 @@ impl<'a> LogicalLines<'a> {
             }
             text.extend_from_slice(&natural[..natural.len() - 1]);
             if self.position == self.bytes.len() {
-                // Java yields an empty entry for a last line with only a backslash, unless it ends in `\r\n`.
+                // If the last line holds only a backslash, Java yields an empty entry. It yields none if that line ends
+                // in `\r\n`.
                 return (!text.is_empty() || !self.bytes.ends_with(b"\r\n")).then_some((text, begin));
             }
         }

@@ -1,4 +1,4 @@
-//! Reads a file in Properties syntax, with errors that cite the file and the line.
+//! Reads a file in Java's properties format. Errors name the file and the line.
 
 use std::fs;
 use std::path::Path;

@@ -17,35 +17,36 @@ pub struct QuorumConfig {
     pub ensemble: Membership,
     /// A newer configuration that was proposed but not committed when the server stopped (`zoo.cfg.dynamic.next`).
     pub last_seen: Option<Membership>,
-    /// This server's own `server.N` line. `ensemble` lacks this line if the server has not joined yet or was removed.
+    /// This server's own `server.N` line. It is stored separately, because `ensemble` lacks it if the server has not
+    /// joined yet or was removed.
     pub own: Member,
-    /// `standaloneEnabled`: a single voter runs standalone.
+    /// Whether a configuration with a single voter runs as a standalone server (`standaloneEnabled`).
     pub standalone_enabled: bool,
-    /// Where reconfigurations save the membership.
+    /// The files in which a reconfiguration saves the membership.
     pub config_files: ConfigFiles,
-    /// The members in zoo.cfg, even if a newer configuration is used.
+    /// The members that zoo.cfg lists. They are kept here even if the server uses a newer configuration.
     pub in_zoo_cfg: Option<Membership>,
     /// This server's id.
     pub my_id: i64,
-    /// `initLimit`, ticks.
+    /// `initLimit`, in ticks: the timeout for choosing an epoch and for synchronization.
     pub init_limit: u32,
-    /// `syncLimit`, ticks.
+    /// `syncLimit`, in ticks.
     pub sync_limit: u32,
-    /// `connectToLearnerMasterLimit`, ticks; 0 stands for `initLimit`.
+    /// `connectToLearnerMasterLimit`, in ticks. If it is 0, `initLimit` applies.
     pub connect_to_learner_master_limit: u32,
     /// Whether this server is a participant or an observer. Its `server.N` line decides this.
     pub peer_type: PeerType,
-    /// `localSessionsEnabled`.
+    /// Whether a session may exist only on the server that its client is connected to (`localSessionsEnabled`).
     pub local_sessions: bool,
-    /// `localSessionsUpgradingEnabled`.
+    /// Whether a local session may be upgraded to a global session (`localSessionsUpgradingEnabled`).
     pub local_sessions_upgrading: bool,
-    /// `quorumListenOnAllIPs`: election and quorum port are open on all addresses.
+    /// `quorumListenOnAllIPs`: whether the election port and the quorum port listen on all local addresses.
     pub listen_on_all: bool,
-    /// `multiAddress.enabled`: handshakes name all addresses of a server.
+    /// `multiAddress.enabled`: whether a server lists all of its addresses in a handshake.
     pub multi_address: bool,
-    /// Timeouts and switches that only the protocols between the servers use.
+    /// Timeouts and flags that apply only to the server-to-server protocols.
     pub tuning: QuorumTuning,
-    /// `db.autocreate`: a server with an empty data folder starts with an empty tree and may vote.
+    /// `db.autocreate`: whether a server with an empty data folder starts with an empty tree and may vote.
     pub db_autocreate: bool,
 }
 
@@ -73,15 +74,16 @@ pub struct QuorumTuning {
     pub notification_min_ms: u32,
     /// `fastleader.maxNotificationInterval`, milliseconds.
     pub notification_max_ms: u32,
-    /// `leader.maxTimeToWaitForEpoch`, milliseconds. `None` means that there is no separate limit.
+    /// `leader.maxTimeToWaitForEpoch`, in milliseconds. It limits how long a new leader waits for a quorum if a voter
+    /// has already started another election. With `None`, only the other timeouts apply.
     pub epoch_wait_max_ms: Option<u32>,
-    /// `leaderServes`: clients may connect to the leader.
+    /// `leaderServes`: whether clients may connect to the leader.
     pub leader_serves: bool,
     /// `commitLogCount`: minimum number of transactions kept in memory for reconnecting learners.
     pub history_len: u32,
-    /// `zoo.quorum.acceptUnknown`: accept learners that are not in any configuration.
+    /// Whether the leader accepts learners that are not in any configuration (`zoo.quorum.acceptUnknown`).
     pub accept_unknown: bool,
-    /// `forceSnapshotSync`: a leader sends its whole state to every learner.
+    /// `forceSnapshotSync`: whether a leader synchronizes every learner by sending a snapshot.
     pub force_snapshot_sync: bool,
 }
 
@@ -235,7 +237,7 @@ impl QuorumKeys {
     }
 }
 
-/// Whether this server runs standalone or as an ensemble member.
+/// How this server runs: standalone or as an ensemble member.
 pub(super) struct Participation {
     /// `None` if the server runs standalone.
     pub(super) quorum: Option<QuorumConfig>,

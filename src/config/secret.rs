@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// A text that no log line or error may show.
+/// A string that must never appear in a log line or an error message.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(pub String);
 

@@ -1,7 +1,8 @@
 //! TLS and SASL for clients: mechanisms, keys, passwords and privileged identities.
 //!
-//! Sources: `X509Util`, `ClientX509Util`, `NettyServerCnxnFactory`, `X509AuthenticationProvider`; `ServerCnxnFactory`,
-//! `SaslServerCallbackHandler`, `SASLAuthenticationProvider`, `ProviderRegistry`, `ZooKeeperServer.isSaslSuperUser`.
+//! The behavior follows these classes of Apache ZooKeeper: `X509Util`, `ClientX509Util`, `NettyServerCnxnFactory`,
+//! `X509AuthenticationProvider`, `ServerCnxnFactory`, `SaslServerCallbackHandler`, `SASLAuthenticationProvider`,
+//! `ProviderRegistry` and `ZooKeeperServer` (its method `isSaslSuperUser`).
 //!
 //! Settings that request unsupported protection (revocation lists, Kerberos, Java classes) are errors. Ignoring them
 //! would admit unauthorized clients.
@@ -19,7 +20,7 @@ use crate::pipeline::auth::digest_md5::Users;
 use crate::tls::acceptor::cipher_suites;
 use crate::tls::{Acceptor, ClientAuth, Keys, Protocol, TlsError};
 
-/// TLS and SASL.
+/// The server's TLS and SASL settings.
 #[derive(Clone, Debug, Default)]
 pub struct SecurityConfig {
     /// TLS for clients, if any port offers it.
@@ -27,17 +28,17 @@ pub struct SecurityConfig {
     /// The users of SASL (DIGEST-MD5), from the server's section in the JAAS file (`java.security.auth.login.config`).
     /// With `None`, SASL is not offered.
     pub sasl_users: Option<Users>,
-    /// `allowSaslFailedClients`: a client that fails SASL stays connected, without a SASL identity.
+    /// Whether a client that fails SASL stays connected, without a SASL identity (`allowSaslFailedClients`).
     pub sasl_failed_allowed: bool,
     /// Whether ACLs may use the `sasl` scheme (`authProvider.N`).
     pub sasl_scheme: bool,
     /// Whether ACLs may use the `x509` scheme.
     pub x509_scheme: bool,
-    /// `superUser`, `superUser.N`.
+    /// The SASL users that have all permissions (`superUser` and `superUser.N`).
     pub sasl_super_users: BTreeSet<String>,
     /// `letAnySaslUserDoX`: the ACL id that matches every SASL user.
     pub any_sasl_user: Option<String>,
-    /// `X509AuthenticationProvider.superUser`.
+    /// The X.509 identity that is a super user (`X509AuthenticationProvider.superUser`).
     pub x509_super_user: Option<String>,
     /// Whether the `ensemble` scheme is enabled, and which names it accepts (`ensembleAuthName`).
     pub ensemble_scheme: EnsembleScheme,
@@ -48,11 +49,12 @@ pub struct SecurityConfig {
 pub struct TlsConfig {
     /// `secureClientPort` and `secureClientPortAddress`.
     pub listen: Option<Listen>,
-    /// `client.portUnification`: `clientPort` accepts both TLS and plaintext.
+    /// The TLS handshake settings: the server's key, the trusted certificates and the allowed protocol versions.
     pub port_unification: bool,
-    /// Keys, trust and versions.
+    /// The server's TLS configuration: its keys, the trusted certificates and the allowed protocol versions.
     pub acceptor: Acceptor,
-    /// `netty.server.outstandingHandshake.limit`; `None`: not set.
+    /// `netty.server.outstandingHandshake.limit`: the maximum number of TLS handshakes in progress. `None` if the key
+    /// is not set.
     pub handshakes_max: Option<u32>,
 }
 
@@ -76,7 +78,7 @@ enum Provider {
     Sasl,
     X509,
     Ensemble,
-    /// Available without configuration.
+    /// A provider that is always enabled and needs no configuration.
     Always,
 }
 
@@ -193,13 +195,13 @@ pub(super) struct StoreSettings {
 }
 
 impl StoreSettings {
-    /// The key store.
+    /// Reads the `ssl.keyStore.*` settings.
     pub(super) fn keys(settings: &mut Settings) -> Self {
         let keys = ["ssl.keyStore.location", "ssl.keyStore.password", "ssl.keyStore.passwordPath", "ssl.keyStore.type"];
         Self::read(settings, keys)
     }
 
-    /// The trust store.
+    /// Reads the `ssl.trustStore.*` settings.
     pub(super) fn trust(settings: &mut Settings) -> Self {
         let keys = [
             "ssl.trustStore.location",
@@ -210,7 +212,7 @@ impl StoreSettings {
         Self::read(settings, keys)
     }
 
-    /// The key store of the quorum, which the admin port uses.
+    /// Reads the `ssl.quorum.keyStore.*` settings. Despite its name, this key store is used by the admin port.
     pub(super) fn quorum_keys(settings: &mut Settings) -> Self {
         let keys = [
             "ssl.quorum.keyStore.location",
@@ -221,7 +223,7 @@ impl StoreSettings {
         Self::read(settings, keys)
     }
 
-    /// The trust store of the quorum, which the admin port uses.
+    /// Reads the `ssl.quorum.trustStore.*` settings. The admin port uses this trust store.
     pub(super) fn quorum_trust(settings: &mut Settings) -> Self {
         let keys = [
             "ssl.quorum.trustStore.location",

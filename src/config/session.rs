@@ -62,7 +62,7 @@ impl SessionConfig {
     }
 }
 
-/// `zoo.sessionPasswords`.
+/// Reads `zoo.sessionPasswords`. Returns whether session passwords are derived from a secret key.
 fn secret_passwords(settings: &mut Settings) -> Result<bool, ConfigError> {
     match settings.text("zoo.sessionPasswords") {
         None => Ok(true),

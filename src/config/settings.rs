@@ -93,7 +93,8 @@ impl Settings {
         value
     }
 
-    /// Parses a number in `least..=most` leniently, with Java's radix prefixes (`Integer.getInteger`, `Long.getLong`).
+    /// Parses a number with Java's radix prefixes, like `Integer.getInteger` and `Long.getLong`. Falls back to
+    /// `default` if the value is missing, invalid or outside `least..=most`.
     fn lenient(&mut self, key: &'static str, default: i64, least: i64, most: i64) -> i64 {
         let Some(setting) = self.text(key) else { return default };
         match decode(&setting.value).filter(|number| (least..=most).contains(number)) {
@@ -112,7 +113,7 @@ impl Settings {
         i32::try_from(number).expect("within the range just asked for")
     }
 
-    /// Parses an `i64` leniently, like Java's `Long.getLong`.
+    /// Parses an `i64` like Java's `Long.getLong`: a missing or invalid value gives `default`.
     pub(super) fn lenient_long(&mut self, key: &'static str, default: i64) -> i64 {
         self.lenient(key, default, i64::MIN, i64::MAX)
     }
@@ -126,7 +127,7 @@ impl Settings {
         self.notices.push(notice);
     }
 
-    /// Adds a notice for each key that does nothing here.
+    /// Adds a notice for each key that has no effect on this server.
     pub(super) fn notice_keys_without_effect(&mut self) {
         let mut notices = Vec::new();
         for (key, setting) in self.iter() {

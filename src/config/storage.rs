@@ -11,14 +11,14 @@ use super::settings::{Setting, Settings, parse_interval};
 pub struct StorageConfig {
     /// `dataDir`, as an absolute path. It holds `myid`, and the snapshots in the folder [`FOLDER`](super::FOLDER).
     pub data_dir: PathBuf,
-    /// `dataLogDir`, as an absolute path; by default `dataDir`. It holds the log in the folder
+    /// `dataLogDir`, as an absolute path. The default is `dataDir`. The log is in its subfolder
     /// [`FOLDER`](super::FOLDER).
     pub data_log_dir: PathBuf,
-    /// `datadir.autocreate`: missing folders are created.
+    /// `datadir.autocreate`: whether missing folders are created.
     pub autocreate: bool,
-    /// `forceSync`: without it a write is acknowledged before it is durable.
+    /// `forceSync`: whether a write must be durable before it is acknowledged.
     pub force_sync: bool,
-    /// `fsync.warningthresholdms`: slower log syncs cause a warning.
+    /// `fsync.warningthresholdms`: a log sync that takes longer than this causes a warning.
     pub sync_warning_ms: u64,
     /// `snapCount`: transactions between snapshots.
     pub snap_count: u32,
@@ -26,13 +26,13 @@ pub struct StorageConfig {
     pub snap_log_bytes: Option<u64>,
     /// The size of a log segment in bytes: `preAllocSize`, capped at `txnLogSizeLimitInKb`.
     pub segment_bytes: u64,
-    /// `snapshot.trust.empty`: an Apache log without a snapshot is accepted as the complete history.
+    /// `snapshot.trust.empty`: whether an Apache log without a snapshot is accepted as the complete history.
     pub trusts_empty_snapshot: bool,
-    /// `autopurge.*`.
+    /// The settings from the `autopurge.*` keys.
     pub autopurge: Autopurge,
 }
 
-/// When old snapshots and the log before them are removed.
+/// Settings for the automatic removal of old snapshots and of the log that precedes them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Autopurge {
     /// `autopurge.snapRetainCount`: the number of snapshots to keep, at least 3.

@@ -8,15 +8,15 @@ use super::settings::Settings;
 pub struct TreeConfig {
     /// `extendedTypesEnabled`: TTL nodes.
     pub extended_types: bool,
-    /// `emulate353TTLNodes`: the `ephemeralOwner` of a TTL node is decoded in the format of ZooKeeper 3.5.3.
+    /// `emulate353TTLNodes`: whether the `ephemeralOwner` of a TTL node is decoded in the format of ZooKeeper 3.5.3.
     pub emulate_353: bool,
-    /// `reconfigEnabled`.
+    /// `reconfigEnabled`: whether clients may change the ensemble's membership with `reconfig`.
     pub reconfig_enabled: bool,
     /// `enforceQuota`: hard quotas refuse writes.
     pub enforce_quota: bool,
-    /// `digest.enabled`: the server maintains the tree's digest, and the `hash` command shows it.
+    /// `digest.enabled`: whether the server maintains the tree's digest, which the `hash` command shows.
     pub digest_enabled: bool,
-    /// `closeSessionTxn.enabled`: closeSession transactions carry the paths that they delete.
+    /// `closeSessionTxn.enabled`: whether closeSession transactions carry the paths that they delete.
     pub close_session_txn: bool,
     /// `znode.container.checkIntervalMs`, milliseconds.
     pub container_check_interval_ms: u32,

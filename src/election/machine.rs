@@ -43,15 +43,15 @@ use crate::wire::election::{NOTIFICATION_VERSION, Notification, ServerState};
 /// Maximum number of queued messages. It exceeds the number of members, so only unknown peers can fill the queue.
 const SENDS_MAX: usize = 1024;
 
-/// Maximum delay before this server resends its vote, after a peer has reported a leader that this server cannot join
-/// yet. The replies show whether a quorum follows that leader by then.
+/// Maximum delay before this server resends its vote when a peer has reported a leader that this server cannot join
+/// yet. The replies to the resent vote show whether that leader has gained a quorum.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
 /// The zxid that a server sends when its vote must not count. Such a server supports no candidate, and can only join an
 /// existing leader.
 pub const LOST: Zxid = Zxid(-1);
 
-/// Stands for a missing candidate.
+/// The leader id in a vote that names no candidate.
 const NOBODY: ServerId = ServerId(i64::MIN);
 
 /// Election settings.
@@ -61,7 +61,7 @@ pub struct Options {
     pub my_id: ServerId,
     /// The committed configuration.
     pub membership: Arc<Membership>,
-    /// This server's role if it is not in the configuration (`peerType`).
+    /// The role (`peerType`) that this server takes if the configuration does not list it.
     pub peer_type: PeerType,
     /// How long a candidate with a quorum waits for a better one, in milliseconds (`finalizeWait`).
     pub finalize_wait_ms: u64,
@@ -77,7 +77,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Apache's values for server `my_id`.
+    /// Creates the options for server `my_id`, with Apache's default timings.
     pub const fn new(my_id: ServerId, membership: Arc<Membership>) -> Self {
         Self {
             my_id,
@@ -103,8 +103,8 @@ pub struct Outcome {
     pub vote: Vote,
     /// The servers whose votes formed the quorum.
     pub supporters: BTreeSet<ServerId>,
-    /// The leader's epoch, if this server joins a leader that a quorum of other servers already has, and 0 otherwise.
-    /// The value comes from those servers' votes.
+    /// The leader's epoch, as reported in the votes of other servers. It is set if a quorum of other servers already
+    /// has this leader when this server joins. Otherwise it is 0.
     pub reported_epoch: Epoch,
 }
 
@@ -113,17 +113,18 @@ pub struct Outcome {
 pub enum ElectionAction {
     /// Send a notification. It may replace an unsent one for the same server.
     Send {
-        /// The server.
+        /// The server that receives the notification.
         to: ServerId,
         /// The vote.
         notification: Notification,
     },
     /// A leader is known.
     Elected(Outcome),
-    /// A newer configuration from a notification is now active. Save it (`QuorumPeer.processReconfig`).
+    /// A notification carried a newer configuration, which is now active. The caller must save it
+    /// (`QuorumPeer.processReconfig`).
     MembershipSeen(Arc<Membership>),
-    /// This server leads, but a voter is looking. The leader should step down if it has waited for its quorum longer
-    /// than `leader.maxTimeToWaitForEpoch` (`Leader.reportLookingSid`, ZOOKEEPER-3109).
+    /// This server leads, but a voter is still looking for a leader. This server should step down if it has waited for
+    /// its quorum longer than `leader.maxTimeToWaitForEpoch` (`Leader.reportLookingSid`, ZOOKEEPER-3109).
     VoterLooking(ServerId),
 }
 
@@ -137,11 +138,11 @@ pub struct Election {
     /// A newer configuration that is proposed but not committed. While it is set, a candidate needs a quorum in both
     /// this configuration and the committed one.
     last_seen: Option<Arc<Membership>>,
-    /// The voters of the committed and the proposed configuration (`getCurrentAndNextConfigVoters`).
+    /// The voters of both the committed and the proposed configuration (Apache's `getCurrentAndNextConfigVoters`).
     voters: BTreeSet<ServerId>,
-    /// `None` before the first start, and while this server abstains.
+    /// This server's election state. `None` before the first election starts, and while this server sits out elections.
     state: Option<ServerState>,
-    /// The logical clock.
+    /// The current election round (Apache's logical clock).
     round: i64,
     /// What this server would vote if it were alone.
     own: Vote,
@@ -169,9 +170,9 @@ pub struct Election {
     /// The peers that voted for a worse candidate and were therefore sent this server's proposal again. Each peer gets
     /// only one such reminder. Otherwise two servers with different configurations would remind each other forever.
     reminded: BTreeSet<ServerId>,
-    /// The peers in an older round that were already sent this server's proposal, each with its round. A peer gets the
-    /// proposal only once per round. Without this limit, two servers could answer each other forever: a peer that does
-    /// not know this server as a voter replies to every vote, but never leaves its old round.
+    /// Maps each peer in an older round to that round, once this server has sent it the proposal. A peer gets the
+    /// proposal only once per round. Without this limit, two servers could answer each other forever. That is because a
+    /// peer that does not know this server as a voter replies to every vote, but never leaves its old round.
     told: BTreeMap<ServerId, i64>,
     /// Servers that the connection manager reported as unreachable.
     unreachable: BTreeSet<ServerId>,
@@ -288,12 +289,14 @@ impl Election {
         self.told.remove(&peer);
         if self.state == Some(ServerState::Looking) && self.voters.contains(&peer) && peer != self.options.my_id {
             self.send(peer);
-            // Cancel a pending skip of `finalizeWait`: the peer is reachable again and may propose a better candidate.
+            // The peer is reachable again and may propose a better candidate. So reconsider whether `finalizeWait` can
+            // be skipped.
             self.evaluate(now);
         }
     }
 
-    /// Reports that the connection to `peer` broke or was refused. Call it only if no connection to `peer` remains.
+    /// Tells the election that the connection to `peer` broke or was refused. Call it only if no connection to `peer`
+    /// remains.
     pub fn disconnected(&mut self, now: Instant, peer: ServerId) {
         self.unreachable.insert(peer);
         self.unhear(peer);
@@ -337,7 +340,7 @@ impl Election {
         (self.state == Some(ServerState::Looking)).then(|| self.final_at.unwrap_or(resend_at))
     }
 
-    /// Finalizes the proposal or resends the vote, if the timer has expired.
+    /// If the timer has expired, ends the election with the proposed candidate as leader, or else resends the vote.
     pub fn tick(&mut self, now: Instant) {
         if self.timer().is_none_or(|at| now < at) {
             return;
@@ -351,7 +354,8 @@ impl Election {
             let is_rejected =
                 self.voters.contains(&self.proposal.leader) && !self.membership.is_participant(self.proposal.leader);
             if is_rejected {
-                // Our candidate is a voter only in the proposed configuration. Some voters reject it, so start over.
+                // Our candidate is a voter in the proposed configuration, but not in the committed one. Some voters
+                // reject such a candidate, so start a new round.
                 self.begin_round(now);
             }
             self.interval_ms = interval_ms;
@@ -556,9 +560,9 @@ impl Election {
     }
 
     /// Switches to a later round after a vote without a candidate arrived from that round. The sender is a server that
-    /// a reconfiguration is adding. It may not vote for itself until that reconfiguration is committed, so it may need
-    /// this server's vote to find a candidate. If this server stayed in its own round, each server would wait forever
-    /// for the other to switch.
+    /// a reconfiguration is adding. The sender cannot vote for itself until that reconfiguration is committed, so it
+    /// may need this server's vote to find a candidate. If this server stayed in its own round, each server would wait
+    /// forever for the other to switch.
     fn join_later_round(&mut self, now: Instant, round: i64) {
         if round > self.round && self.final_at.is_none() {
             self.round = round;
@@ -587,7 +591,8 @@ impl Election {
             self.votes.insert(from, vote);
             self.propose(now, if better { candidate } else { initial });
         } else if vote.election_epoch < self.round {
-            // With no candidate, adopt the sender's. Apache drops a vote without one, and would not learn our round.
+            // If we have no candidate, adopt the sender's. An Apache server drops a vote without a candidate, so it
+            // would not learn our round.
             if self.voters.contains(&self.options.my_id) && !self.voters.contains(&self.proposal.leader) {
                 self.propose(now, self.answer_candidate(vote));
             }
@@ -605,21 +610,22 @@ impl Election {
         }
     }
 
-    /// Whether `candidate` replaces `proposal`: it is better, or there was no candidate.
+    /// Whether `candidate` should replace `proposal`. It should if it is the better vote. It also should if it has
+    /// voting weight and `proposal` names no voter.
     fn is_improvement(&self, candidate: &Vote, proposal: &Vote) -> bool {
         let has_none = !self.voters.contains(&proposal.leader) && self.membership.weight(candidate.leader) != 0;
         has_none || candidate.is_better_than(proposal, &self.membership)
     }
 
-    /// Returns the candidate that this server considers after receiving `vote`, which is normally the candidate named
-    /// in `vote`. It can be this server itself, if this server is a voter only in the proposed configuration and has a
-    /// longer history than that candidate.
+    /// Returns the candidate that this server considers after receiving `vote`. Normally that is the candidate named in
+    /// `vote`. The candidate can be this server itself if it is a voter only in the proposed configuration and has a
+    /// longer history than the named candidate.
     ///
     /// A server that is a voter only in the proposed configuration begins without a candidate, as in Apache's
     /// `getInitId`. But it may have logged the reconfiguration record, while the leader that proposed the record has
-    /// lost it. This server is then ahead of every other candidate, and none of them can establish an epoch whose
-    /// quorum needs this server. So this server becomes a candidate itself. It does so only in every second round,
-    /// because voters that do not know the proposed configuration reject it as a candidate.
+    /// lost it. This server is then ahead of every other candidate. None of them can establish an epoch if the quorum
+    /// needs this server. So this server becomes a candidate itself. It does so only in every second round, because
+    /// voters that do not know the proposed configuration reject it as a candidate.
     fn answer_candidate(&self, vote: Vote) -> Vote {
         let my_id = self.options.my_id;
         let is_next_voter = self.last_seen.as_deref().is_some_and(|next| next.is_participant(my_id))
@@ -631,7 +637,8 @@ impl Election {
         }
     }
 
-    /// Checks whether the proposal has a quorum, and sets when it becomes final.
+    /// Checks whether the proposed leader has a quorum. If so, sets the time at which the election result becomes
+    /// final.
     fn evaluate(&mut self, now: Instant) {
         let supporters = self.supporters(&self.votes, &self.proposal);
         self.is_early = false;
@@ -656,7 +663,8 @@ impl Election {
                 return;
             }
         }
-        // Votes of every round, including this one, go into `established` and count together (ZOOKEEPER-1732).
+        // `established` collects the votes of all rounds, including this one. They count toward the same quorum
+        // (ZOOKEEPER-1732).
         self.established.insert(from, vote);
         let supporters = self.supporters(&self.established, &vote);
         if self.is_following(&supporters) && self.leads_itself(&self.established, &vote) {
@@ -664,7 +672,7 @@ impl Election {
             self.decide(vote, &supporters);
             return;
         }
-        // A leader exists or soon will, so ask again soon regardless of the backoff.
+        // A leader exists or is about to be elected. Resend the vote soon, regardless of the backoff.
         self.resend_at = self.resend_at.min(now + ASK_AGAIN);
         // Recount: a voter that has chosen another leader in this round no longer supports our proposal.
         self.evaluate(now);
@@ -699,8 +707,8 @@ impl Election {
         decides(&self.membership) || self.last_seen.as_deref().is_some_and(decides)
     }
 
-    /// See [`Outcome::reported_epoch`]. Uses the lowest reported epoch, so that a single server cannot make the others
-    /// accept a high one.
+    /// Computes [`Outcome::reported_epoch`]. It takes the lowest epoch that the supporters report, so that a single
+    /// server cannot make others accept a high epoch.
     fn reported_epoch(&self, supporters: &BTreeSet<ServerId>) -> Epoch {
         let vote_of = |id: &ServerId| self.established.get(id).or_else(|| self.votes.get(id));
         let votes =
@@ -730,8 +738,8 @@ impl Election {
         (self.is_unproven, self.listening, self.pledge) = (false, None, None);
         let outcome = Outcome { leader: vote.leader, role, vote, supporters: supporters.clone(), reported_epoch };
         self.actions.push_back(ElectionAction::Elected(outcome));
-        // Send the outcome to all voters, so that looking peers learn it. It also replaces our last vote as the message
-        // that is resent after a reconnect. That old vote could give the peer a candidate that nobody follows.
+        // Send the outcome to all voters, so that peers that are still looking learn it. After a reconnect, this
+        // message is resent instead of our last vote, which might name a candidate that nobody follows.
         for peer in self.voters.iter().copied().filter(|peer| *peer != self.options.my_id).collect::<Vec<_>>() {
             self.send(peer);
         }

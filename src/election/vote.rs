@@ -4,10 +4,10 @@ use crate::ids::{ServerId, Zxid};
 use crate::quorum::Membership;
 use crate::wire::election::{Notification, ServerState};
 
-/// A server's candidate, or its current leader.
+/// A server's vote. It names the server's candidate during an election, and its leader afterwards.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Vote {
-    /// The candidate, or the leader.
+    /// The server that this vote is for: a candidate during an election, and the leader afterwards.
     pub leader: ServerId,
     /// The last zxid in the candidate's log when it was proposed.
     pub zxid: Zxid,
@@ -48,10 +48,10 @@ impl Vote {
 
     /// Whether two votes count towards the same quorum (`Vote.equals`).
     ///
-    /// During an election, candidate, epoch, zxid and round must match. Between servers that have a leader, zxid and
-    /// round are ignored, because each server keeps the values of the election in which it joined (ZOOKEEPER-1805). The
-    /// epoch is ignored too if exactly one of the votes has the old, unversioned notification format. That format
-    /// cannot report the epoch that the leader established (ZOOKEEPER-1732).
+    /// During an election, both votes must have the same candidate, epoch, zxid and round. If both servers already have
+    /// a leader, zxid and round are ignored, because each server keeps the values of the election in which it joined
+    /// (ZOOKEEPER-1805). In that case the epoch is ignored too if exactly one of the votes has the old, unversioned
+    /// notification format. That format cannot report the epoch that the leader established (ZOOKEEPER-1732).
     pub(super) fn agrees_with(&self, other: &Self) -> bool {
         if self.leader != other.leader {
             return false;
@@ -94,7 +94,8 @@ mod tests {
         assert!(!vote(4, 9, 9).is_better_than(&vote(1, 1, 1), &members));
     }
 
-    /// ZOOKEEPER-1732, ZOOKEEPER-1805: which votes count together during and after an election.
+    /// Tests which votes count as agreeing with each other, during and after an election (ZOOKEEPER-1732,
+    /// ZOOKEEPER-1805).
     #[test]
     fn vote_agreement_during_and_after_an_election_1732_1805() {
         let looking = vote(1, 5, 3);

@@ -47,8 +47,8 @@ const REQUESTS_MAX: u32 = 1000;
 const HANDSHAKE_PAUSE: Duration = Duration::from_millis(1);
 
 /// How many file descriptors HTTP connections must leave free. The log needs this reserve, because the server stops if
-/// the log cannot open a file. ZooKeeper client connections must leave a third more descriptors free than HTTP
-/// connections. Health checks can therefore still connect when clients no longer can.
+/// the log cannot open a file. ZooKeeper client connections must leave a reserve that is one third larger. Health
+/// checks can therefore still connect when clients no longer can.
 fn files_reserved(files_max: u64) -> u64 {
     (files_max / 16 * 3).min(96)
 }
@@ -84,7 +84,7 @@ pub(super) async fn run(port: Port, context: Arc<Context>) {
             let (transport, context) = (port.transport.clone(), context.clone());
             connections.spawn(address.ip(), files_max, |activity| serve(socket, transport, peer, activity, context));
         }
-        // Yield regularly, because the socket of an evicted connection is closed only when its task gets to run.
+        // Yield regularly, so that the tasks of evicted connections can run and close their sockets.
         if accepted == ACCEPTS_AT_ONCE {
             tokio::task::yield_now().await;
         }

@@ -23,7 +23,7 @@ use crate::time::Instant;
 /// Maximum number of connections on one port.
 const CONNECTIONS_MAX: u64 = 128;
 
-/// One port may use this fraction (1/n) of the process's file descriptors.
+/// The connections of one port may use at most `1 / FILES_PART` of the process's file descriptor limit.
 const FILES_PART: u64 = 16;
 
 /// The open connections of one port.
@@ -97,7 +97,7 @@ impl Activity {
         Handling(self)
     }
 
-    /// Returns when the connection has been idle for `limit`.
+    /// Waits until the connection has been idle for `limit`.
     pub(super) async fn idle_for(&self, limit: Duration) {
         loop {
             let is_handling = self.is_handling.load(Ordering::Relaxed);
@@ -110,7 +110,7 @@ impl Activity {
     }
 }
 
-/// See [`Activity::handling`].
+/// A guard that marks the connection as busy until it is dropped. [`Activity::handling`] returns it.
 pub(super) struct Handling<'a>(&'a Activity);
 
 impl Drop for Handling<'_> {

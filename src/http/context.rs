@@ -23,21 +23,21 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the server may take to report its status.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// After a status query, the next query of the same kind must wait. The pause is the first query's duration multiplied
-/// by this factor. Even a flood of HTTP requests therefore uses only a small share of the shards' and the replica's
-/// time.
+/// After a status query, the next query of the same kind must wait. The pause is the previous query's duration
+/// multiplied by this factor. Even a flood of HTTP requests therefore uses only a small share of the shards' and the
+/// replica's time.
 const PAUSE_FACTOR: u32 = 4;
 
-/// The longest pause between two status queries of the same kind. The pause grows with a query's duration, because the
-/// duration is an estimate of the query's cost. The limit is needed on a busy server, where a query spends most of its
-/// time waiting, so its duration overstates its cost.
+/// The longest pause between two status queries of the same kind. The pause grows with a query's duration, which serves
+/// as an estimate of its cost. On a busy server that estimate is too high, because a query spends most of its time
+/// waiting. This limit keeps the pause short in that case.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// The longest pause after a query that lists connections, sessions or watches. Such a query can keep the shards busy
 /// for most of its duration, so it needs a longer pause than other queries.
 const LISTING_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// See the module documentation.
+/// The state that all handlers share.
 pub(super) struct Context {
     /// The connections that wait to begin a TLS handshake.
     pub(super) handshakes: Queue<()>,
@@ -51,8 +51,8 @@ pub(super) struct Context {
     inspector: Mutex<Option<Inspector>>,
     /// One queue for each kind of query, so that a flood of one kind does not delay the others.
     queues: Mutex<Vec<(Word, Arc<Queue<()>>)>>,
-    /// An additional queue for all queries that list connections, sessions or watches. It ensures that only one of them
-    /// at a time uses memory and a worker thread.
+    /// An additional queue, shared by all queries that list connections, sessions or watches. It lets only one such
+    /// query at a time use memory and a worker thread.
     listings: Arc<Queue<()>>,
 }
 
@@ -94,10 +94,10 @@ impl Context {
         self.inspector.lock().unwrap_or_else(PoisonError::into_inner).clone().ok_or(Unavailable::Starting)
     }
 
-    /// Collects the status that the four-letter command `word` needs, and passes it to `render`. The status is never
-    /// older than the call. `render` runs on a worker thread, so it may block or take long.
+    /// Collects the status that the four-letter command `word` needs, and passes it to `render`. The status is
+    /// collected after this call begins. `render` runs on a worker thread, so it may block or be slow.
     ///
-    /// Calls with the same `word` run one at a time and with pauses, which bounds their memory and their cost.
+    /// Calls with the same `word` run one at a time, with a pause between them. This bounds their memory and CPU use.
     pub(super) async fn observe<T: Send + 'static>(
         &self,
         word: Word,

@@ -32,7 +32,7 @@ pub(super) type Response = hyper::Response<Body>;
 pub(super) enum Body {
     /// A complete body. It counts towards the budget for unsent responses.
     Whole(Bytes),
-    /// A body that is produced while it is sent. Its producer must bound its memory.
+    /// A body that is produced while it is sent. The producer must limit how much it buffers.
     Stream(UnsyncBoxBody<Bytes, io::Error>),
 }
 
@@ -57,16 +57,16 @@ impl fmt::Display for Interface {
 /// The other end of a connection.
 #[derive(Clone, Debug)]
 pub(super) struct Peer {
-    /// The port that it connected to.
+    /// The server port that the peer connected to.
     pub(super) interface: Interface,
     pub(super) address: SocketAddr,
-    /// The address of this machine that it connected to.
+    /// The local address that the peer connected to.
     pub(super) local: IpAddr,
-    /// Its verified certificate chain; empty if it presented none.
+    /// The client's verified certificate chain. Empty if the client presented none.
     pub(super) certificates: Vec<CertificateDer<'static>>,
     /// Whether the connection uses TLS.
     pub(super) is_secure: bool,
-    /// The subject (RFC 2253) of its verified certificate, if it presented one.
+    /// The subject (RFC 2253) of the client's verified certificate, if the client presented one.
     pub(super) certificate_subject: Option<String>,
 }
 

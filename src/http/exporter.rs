@@ -1,4 +1,4 @@
-//! Turns an observation of the server into Prometheus's metrics, and adds the state of the process and its disks.
+//! Converts the server's status into Prometheus metrics, and adds metrics of the process and its disks.
 
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -56,7 +56,7 @@ impl Exporter {
         self.encode(&status, Some(progress), disks.into_iter().flatten().collect(), format)
     }
 
-    /// See [`Window::advance`].
+    /// Moves the sliding window of the summaries forward, using the newly observed status. See [`Window::advance`].
     pub(super) fn advance(&self, Observation { mut status, .. }: Observation) {
         status.monitor.undo_resets();
         self.window().advance(&status, clock::now());

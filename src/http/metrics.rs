@@ -11,7 +11,7 @@ use crate::admin::Word;
 use crate::admin::prometheus::{Format, Window};
 use crate::server::inspector::Unavailable;
 
-/// Answers a scrape. Apache's provider also accepts `POST`.
+/// Answers a Prometheus scrape. `POST` is allowed because Apache's metrics provider allows it.
 pub(super) async fn respond(context: &Arc<Context>, request: Request) -> Response {
     if !matches!(*request.method(), Method::GET | Method::HEAD | Method::POST) {
         return method_not_allowed("GET, HEAD, POST");

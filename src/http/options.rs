@@ -21,7 +21,7 @@ pub struct Options {
     pub exports_process: bool,
     /// The path of the admin commands, with a leading slash and no trailing one (`admin.commandURL`).
     pub command_path: String,
-    /// The web console.
+    /// Options of the web console.
     pub console: super::console::Options,
     /// A connection that transfers nothing for this long is closed (`admin.idleTimeout`).
     pub idle_timeout: Duration,
@@ -29,7 +29,7 @@ pub struct Options {
     pub commands: CommandOptions,
 }
 
-/// Who may run `snapshot` or `restore`.
+/// Who may run the admin command `snapshot` or `restore`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Access {
     /// Nobody may run the command, because its `admin.*.enabled` setting is `false`.
@@ -38,17 +38,17 @@ pub enum Access {
     /// is ignored in that case, because by default any client can change it.
     #[default]
     SuperUser,
-    /// The command's `admin.*.enabled` setting is `true`. The super user may run the command. So may any identity to
-    /// which the ACL of `/` grants all permissions by name. An entry for `world:anyone` does not count.
+    /// The super user may run the command, and so may any identity that has all permissions in the ACL of `/`. An entry
+    /// for `world:anyone` does not count. This applies if the command's `admin.*.enabled` setting is `true`.
     RootAcl,
 }
 
 /// Options of the admin commands.
 #[derive(Clone, Debug, Default)]
 pub struct CommandOptions {
-    /// `admin.snapshot.enabled`.
+    /// Who may run the `snapshot` command (`admin.snapshot.enabled`).
     pub snapshot: Access,
-    /// `admin.restore.enabled`.
+    /// Who may run the `restore` command (`admin.restore.enabled`).
     pub restore: Access,
     /// The minimum time between two snapshots, and between two restores (`admin.rateLimiterIntervalInMS`).
     pub interval: Duration,

@@ -1,5 +1,5 @@
-//! Maps each path to its handler. Paths are compared as sent: they are never decoded or normalized, and no path names
-//! a file.
+//! Maps each URL path to its handler. Paths are compared exactly as the client sent them, without decoding or
+//! normalization. A path is never used as a file name.
 
 use std::sync::Arc;
 

@@ -21,7 +21,7 @@ use crate::rt::limits;
 use crate::rt::listener::{self, BindError};
 use crate::server::inspector::Inspector;
 
-/// Connections that may wait to be accepted on each port.
+/// Maximum number of connections that wait to be accepted on each port.
 const BACKLOG: u32 = 1024;
 
 /// The size of each socket buffer; the kernel doubles this value. Without a fixed size, the buffers grow to several
@@ -92,7 +92,7 @@ impl HttpServer {
         Ok(Some(Self { context, admin_url, metrics_address, running: Some((thread, stop)) }))
     }
 
-    /// Connects the interfaces to a server that has started.
+    /// Connects the HTTP interfaces to a server that has started.
     pub fn attach(&self, inspector: Inspector) {
         self.context.attach(inspector);
     }

@@ -26,7 +26,7 @@ impl Distribution {
         self.record_n(value, 1);
     }
 
-    /// Adds `value` `count` times.
+    /// Records `count` samples, each equal to `value`.
     #[inline]
     pub fn record_n(&mut self, value: u64, count: u64) {
         self.tally.record_n(value, count);

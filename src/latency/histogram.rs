@@ -77,7 +77,7 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    /// Adds a latency that `count` requests had.
+    /// Records the same latency for `count` requests.
     pub fn record_n(&mut self, took: Duration, count: u64) {
         self.record_us(took.as_micros() as u64, count);
     }

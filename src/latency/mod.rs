@@ -4,7 +4,8 @@
 //! **Operations** ([`Operations`]): from reading a request's last bytes to writing its response to the socket. Reported
 //! as `zk_op_<name>_latency_{avg,p50,p99,p999,max,cnt}` for each operation that occurred.
 //!
-//! **Stages** ([`Stage`]): the parts of that time. Reported as `zk_stage_<stage>_{avg,p50,p99,p999,max,cnt}`.
+//! **Stages** ([`Stage`]): the parts of an operation's latency. Reported as
+//! `zk_stage_<stage>_{avg,p50,p99,p999,max,cnt}`.
 //!
 //! ```text
 //!  read    ├─ decode ─┤─ answer ─┤

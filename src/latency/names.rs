@@ -1,4 +1,4 @@
-//! Enums of metrics, each with its reported name.
+//! A macro for enums of metrics, in which each variant has the name under which it is reported.
 
 /// Defines an enum of metrics, with a constant `ALL` and a method `name`.
 macro_rules! names {

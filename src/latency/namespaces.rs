@@ -1,7 +1,7 @@
 //! A table with one value per namespace. A namespace is the name of a top-level znode, for example `app` for
 //! `/app/locks`. Clients choose these names, so the table limits their number and length.
 
-/// Maximum number of namespaces with their own key.
+/// Maximum number of namespaces that get their own entry in the table.
 pub const NAMESPACES_MAX: usize = 256;
 
 /// Maximum length of a key in bytes.
@@ -22,7 +22,7 @@ pub struct Namespaces<T> {
 }
 
 impl<T: Default> Namespaces<T> {
-    /// The value for the namespace of `path`. The root has none.
+    /// The value for the namespace of `path`. Returns `None` for the root, which is in no namespace.
     #[inline]
     pub fn of_path(&mut self, path: &[u8]) -> Option<&mut T> {
         let rest = path.strip_prefix(b"/")?;
@@ -60,7 +60,7 @@ impl<T: Default> Namespaces<T> {
         self.merge(&later, add);
     }
 
-    /// Each key once, with its value.
+    /// Iterates over the keys and their values. Each key appears once.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &T)> {
         self.entries.iter().map(|(key, value)| (&**key, value)).chain(self.other.iter().map(|value| (OTHER, value)))
     }

@@ -6,12 +6,12 @@ use super::histogram::{Histogram, Tally};
 use super::table::Table;
 use crate::wire::op::OpCode;
 
-/// How Apache's server counts an operation.
+/// The latency metric under which Apache's server records an operation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
-    /// In `readlatency`: operations without a transaction, including `sync` and `ping`.
+    /// Operations that create no transaction, including `sync` and `ping`. They count towards the `readlatency` metric.
     Read,
-    /// In `updatelatency`: operations that create a transaction, even if they fail.
+    /// Counted in the metric `updatelatency`: operations that create a transaction. Failed operations count too.
     Update,
 }
 
@@ -83,7 +83,7 @@ impl Operations {
         self.0.reset();
     }
 
-    /// Each operation that occurred, under the name that Apache gives it.
+    /// Iterates over the operation types that have occurred. Yields Apache's name for each type, and its histogram.
     pub fn iter(&self) -> impl Iterator<Item = (&'static str, &Histogram)> {
         self.0.filled().map(|(place, histogram)| {
             let name = at_place(place).and_then(OpCode::name).unwrap_or("unknown");

@@ -31,7 +31,7 @@ macro_rules! named {
                 self.0.reset();
             }
 
-            /// The histogram of `which`; `None` if nothing was ever recorded.
+            /// Returns the histogram for the measurement `which`, or `None` if nothing was ever recorded.
             pub fn get(&self, which: $kind) -> Option<&Histogram> {
                 self.0.get(which as usize)
             }
@@ -44,13 +44,14 @@ named! {
     Stage {
         /// From the socket read until the request is parsed and dispatched.
         Decode = "decode",
-        /// From the hand-over to the replica until the batch is sent.
+        /// From passing the request to the replica until the replica closes its batch. On a learner, the stage ends
+        /// when the replica picks the request up to forward it.
         Queue = "queue",
-        /// The log's write.
+        /// Writing a batch to the log.
         LogWrite = "log_write",
-        /// The log's sync.
+        /// Syncing the transaction log to disk.
         Sync = "sync",
-        /// From sending the request or proposal until the commit.
+        /// From sending the request (on a learner) or the proposal (on the leader) until the commit.
         Quorum = "quorum",
         /// From the commit until the responding shard has received the new tree version.
         Publish = "publish",

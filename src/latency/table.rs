@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::histogram::Histogram;
 
-/// `N` histograms.
+/// A table of `N` optional histograms.
 #[derive(Clone, Debug)]
 pub(super) struct Table<const N: usize> {
     histograms: [Option<Box<Histogram>>; N],
@@ -17,7 +17,7 @@ impl<const N: usize> Default for Table<N> {
 }
 
 impl<const N: usize> Table<N> {
-    /// Adds a latency that `count` requests had.
+    /// Records the latency `took` in histogram `number`, `count` times.
     pub(super) fn record_n(&mut self, number: usize, took: Duration, count: u64) {
         if count > 0 {
             self.histograms[number].get_or_insert_default().record_n(took, count);

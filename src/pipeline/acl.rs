@@ -13,7 +13,7 @@ use crate::wire::error_code::ErrorCode;
 /// Checks that the ACL grants at least one of the `wanted` permissions to a client with these identities.
 ///
 /// # Errors
-/// NO_AUTH.
+/// Returns `NO_AUTH` if the ACL grants none of them.
 pub fn check(entry: &AclEntry, wanted: Perms, identities: &[Id<'_>], options: &Options) -> Result<(), ErrorCode> {
     if entry.anyone.intersects(wanted) || options.skip_acl {
         return Ok(());
@@ -46,9 +46,9 @@ pub fn grants_all_by_name(entry: &AclEntry, identities: &[Id<'_>], options: &Opt
 /// If a client has more identities than this, the results of its permission checks are cached.
 pub(super) const FEW_IDENTITIES: usize = 16;
 
-/// An `auth` entry in an ACL stands for all of the client's authenticated identities. If the client has few identities
-/// and they take at most this many bytes in total, each `auth` entry is expanded separately, as in Apache. Otherwise
-/// the `auth` entries are first merged into one, so that the identities are stored only once.
+/// The size limit for expanding each `auth` entry of an ACL separately, as Apache does. An `auth` entry stands for all
+/// of the client's authenticated identities. If these take more bytes than this limit, or number more than
+/// `FEW_IDENTITIES`, the `auth` entries are first merged into one. The identities are then stored only once.
 const SHORT_IDENTITIES_BYTES: usize = 1024;
 
 /// The cached result of a permission check, together with the ACL that was checked. The cache uses the ACL's memory
@@ -108,8 +108,9 @@ impl Verdicts {
 /// many times longer than the other, the check uses binary search in the longer list instead of a merge pass.
 const MUCH_LONGER: usize = 8;
 
-/// A client's digest identities, sorted, as indices into its identity list. Sorting keeps the checks fast: a client may
-/// have a thousand identities, and one request can involve tens of thousands of ACLs.
+/// Indices into a client's identity list. `digests` holds the digest identities, sorted by id, and `others` holds the
+/// rest. Sorting keeps the checks fast: a client may have a thousand identities, and one request can involve tens of
+/// thousands of ACLs.
 struct Sorted {
     digests: Vec<usize>,
     others: Vec<usize>,
@@ -155,7 +156,7 @@ impl Sorted {
     }
 }
 
-/// Returns the ACL to store for the ACL in a request. Removes duplicates, validates each entry, and replaces `auth`
+/// Converts the ACL of a request into the ACL to store. Removes duplicates, validates each entry, and replaces `auth`
 /// with the client's authenticated identities.
 ///
 /// `hash` is used to find duplicate entries. Clients must not be able to predict its results.

@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use crate::tree::{AclEntry, IpRange};
 use crate::wire::acl::{Id, Perms};
 
-/// The hash of digest identities (`zookeeper.DigestAuthenticationProvider.digestAlg`).
+/// The hash algorithm for identities of the `digest` scheme (`zookeeper.DigestAuthenticationProvider.digestAlg`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum DigestAlgorithm {
     /// The default, which all clients and tools assume.
@@ -103,7 +103,7 @@ pub enum EnsembleScheme {
 }
 
 impl EnsembleScheme {
-    /// Names separated by commas.
+    /// Creates a scheme that accepts only the ensemble names in the comma-separated list `names`.
     pub fn named(names: &str) -> Self {
         Self::Named(names.split(',').map(|name| name.trim().to_owned()).collect())
     }
@@ -121,9 +121,9 @@ impl EnsembleScheme {
 pub struct Options {
     /// `skipACL`: disables all ACL checks.
     pub skip_acl: bool,
-    /// `DigestAuthenticationProvider.enabled`.
+    /// Whether the `digest` authentication scheme is enabled (`DigestAuthenticationProvider.enabled`).
     pub digest_enabled: bool,
-    /// `DigestAuthenticationProvider.digestAlg`.
+    /// The hash algorithm of the `digest` scheme (`DigestAuthenticationProvider.digestAlg`).
     pub digest_algorithm: DigestAlgorithm,
     /// `DigestAuthenticationProvider.superDigest`: the `user:hash` that bypasses all ACLs.
     pub super_digest: Option<String>,
@@ -226,13 +226,13 @@ impl Scheme {
     }
 }
 
-/// `user:hash` for `user:password` (`DigestAuthenticationProvider.generateDigest`).
+/// Turns `user:password` into `user:hash`, like Apache's `DigestAuthenticationProvider.generateDigest`.
 pub fn generate_digest(id_password: &str, algorithm: DigestAlgorithm) -> String {
     let user = id_password.split(':').next().unwrap_or_default();
     format!("{user}:{}", algorithm.base64(id_password))
 }
 
-/// The identity that every connection has from the start.
+/// The `ip` identity for a client's address. Every connection has this identity without authenticating.
 pub fn ip_identity(peer: IpAddr) -> Id<'static> {
     let text = match peer.to_canonical() {
         IpAddr::V4(v4) => v4.to_string(),
@@ -304,7 +304,8 @@ pub fn add_identity(identities: &mut Vec<Id<'static>>, id: Id<'static>) {
     }
 }
 
-/// The bucket count of Java's table for this many entries. The table doubles when it is three quarters full.
+/// The number of buckets that Java's `ConcurrentHashMap` has with this many entries. The number doubles when the map is
+/// three quarters full.
 fn hash_buckets(entries: usize) -> u32 {
     let mut buckets = 16;
     while entries >= buckets as usize / 4 * 3 {
@@ -343,7 +344,7 @@ mod tests {
         Options::default()
     }
 
-    /// Whether the identity `id` matches the ACL id.
+    /// Whether an ACL entry for `acl_id` grants access to a client with the identity `id`.
     fn matches(scheme: &'static str, id: &str, acl_id: &'static str, options: &Options) -> bool {
         let acl = Acl { perms: Perms::READ, id: Id::new(scheme, acl_id) };
         let entry = AclEntry::new(AclList::from_entries([acl].iter()));

@@ -22,9 +22,9 @@ const ENVELOPE: usize = TxnHeader::LEN + TxnDigest::LEN + 4;
 const CREATE: usize = 4 + 11 + 4 + 4 + 8;
 
 impl Pipeline {
-    /// A tight upper bound, in bytes, for the record that [`process`](Self::process) or
-    /// [`process_forwarded`](Self::process_forwarded) would write for this request now. Requests that contain an ACL
-    /// are decoded to compute it.
+    /// A tight upper bound on the size of this request's log record, in bytes. The bound holds if
+    /// [`process`](Self::process) or [`process_forwarded`](Self::process_forwarded) handles the request now. Computing
+    /// it requires decoding the request if the request contains an ACL.
     pub fn record_len_bound(&self, request: &Request<'_>) -> usize {
         let identities = request.identities;
         let mut reader = Reader::new(request.body);
@@ -35,7 +35,7 @@ impl Pipeline {
             }
             OpCode::SET_ACL => SetAclRequest::decode(&mut reader)
                 .map_or(0, |request| 8 + request.path.len() + acl_len(&request.acl, identities)),
-            // The transaction has the same fields as the request, in the same order.
+            // The transaction is as long as the request, because it has the same fields in the same order.
             OpCode::DELETE | OpCode::SET_DATA => request.body.len(),
             OpCode::MULTI => decode_multi(&mut reader).map_or(0, |ops| {
                 let len = |op: &MultiOp<'_>| match op {
@@ -75,7 +75,7 @@ impl Pipeline {
         ENVELOPE + SessionKey::LEN
     }
 
-    /// The record length bound for [`close_session`](Self::close_session).
+    /// An upper bound on the length of the record that [`close_session`](Self::close_session) creates.
     pub fn close_len_bound(&self, session: SessionId) -> usize {
         ENVELOPE + self.closed_paths_len(session).unwrap_or_default()
     }
@@ -89,13 +89,13 @@ impl Pipeline {
         self.tree.view().ephemerals(session).try_fold(0, add)
     }
 
-    /// The record length bound for the next step of closing a session: [`continue_end`](Self::continue_end), or the
-    /// final record.
+    /// An upper bound on the length of the next record for closing a session. That record is either an intermediate
+    /// step ([`continue_end`](Self::continue_end)) or the final record.
     pub fn end_len_bound(&self, session: SessionId) -> usize {
         if self.is_long_end(session) { self.record_len_max() } else { self.close_len_bound(session) }
     }
 
-    /// The record length bound for [`delete_container`](Self::delete_container).
+    /// An upper bound for the length of the record that [`delete_container`](Self::delete_container) creates.
     pub const fn delete_container_len_bound(&self, path: &str) -> usize {
         ENVELOPE + 4 + path.len()
     }

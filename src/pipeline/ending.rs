@@ -29,8 +29,8 @@ impl Pipeline {
         self.tree.view().ephemeral_count_of(session) > self.options.ending_step
     }
 
-    /// Advances a [long end](Self::is_long_end) by one transaction. The first transaction marks the session as closing,
-    /// and each later one deletes some of its ephemerals.
+    /// Creates the next transaction of a [long end](Self::is_long_end), which closes a session in several steps. The
+    /// first transaction marks the session as closing, and each later one deletes some of its ephemerals.
     pub fn continue_end(&mut self, now: WallTime, session: SessionId, sink: &mut Sink<'_>) -> Done {
         if !self.sessions.is_ending(session) {
             let header = self.next_header(now, session, BEGIN_CXID, OpCode::CREATE_SESSION);
@@ -63,9 +63,9 @@ impl Pipeline {
     }
 }
 
-/// Whether this transaction begins a long end, which is the closing of a session in several transactions. Such a
-/// transaction is a createSession with both a special cxid and a special timeout. Both values are checked to prevent
-/// forgery: a client of an Apache follower cannot choose both the cxid and the timeout.
+/// Whether this transaction starts closing a session in several transactions (a "long end"). The start is marked by a
+/// createSession with a special cxid and a special timeout. Checking both values prevents forgery, because a client of
+/// an Apache follower cannot choose both.
 pub fn begins_end(header: &TxnHeader, txn: &Txn<'_>) -> bool {
     header.cxid == BEGIN_CXID && matches!(txn, Txn::CreateSession { timeout_ms: ENDING_MS })
 }

@@ -15,7 +15,7 @@ pub fn fire(watches: &mut WatchTable, change: &Change, hear: impl FnMut(Watcher)
     watches.fire(change.event, &change.path, tables_of(change), hear)
 }
 
-/// The watches that a change triggers.
+/// The kinds of watches (data, child or both) that a change triggers.
 pub const fn tables_of(change: &Change) -> Tables {
     match change.tables {
         tree::Tables::Data => Tables::Data,
@@ -40,7 +40,8 @@ pub fn may_hear_under(acl: &AclEntry, identities: &[Id<'_>], options: &auth::Opt
 pub struct Hearers(BTreeMap<Watcher, Verdicts>);
 
 impl Hearers {
-    /// Whether this watcher may be notified of a change. Its identities must be the same in every call.
+    /// Whether `watcher` may be notified of `change`. Results are cached per watcher, so every call for the same
+    /// watcher must pass the same `identities`.
     pub fn may_hear(
         &mut self,
         watcher: Watcher,

@@ -1,5 +1,5 @@
-//! Applies the leader's committed transactions to the head of the tree, and builds client replies from them (the
-//! learner's part of Apache's `CommitProcessor` and `FinalRequestProcessor`).
+//! Applies the leader's committed transactions to the newest state of the tree, and builds client replies from them. In
+//! Apache, a learner does this in `CommitProcessor` and `FinalRequestProcessor`.
 //!
 //! Invariants:
 //! - [`Pipeline::follow`] gives the same tree, sessions and watch changes as the leader's pipeline. [`answer_of`] gives
@@ -61,7 +61,7 @@ pub struct Followed<'r> {
     pub header: TxnHeader,
     /// The transaction body.
     pub txn: Txn<'r>,
-    /// The result of applying it to the local tree.
+    /// The result of applying the transaction to the local tree.
     pub applied: Applied,
     /// The digest mismatch to report, if any. If several transactions in a row mismatch, only the first is reported.
     /// Reporting starts again after a digest has matched or the state was replaced. All mismatches are
@@ -70,8 +70,8 @@ pub struct Followed<'r> {
     /// Whether the local digest matched the leader's. Also true if no digest was compared.
     pub digest_ok: bool,
     created: Option<Created>,
-    /// Whether the transaction withdrew the key from which session passwords are derived; see
-    /// [`Pipeline::owners_by_key`].
+    /// Whether the transaction withdrew the key from which session passwords are derived. If so, clients with such
+    /// passwords must reconnect; see [`Pipeline::owners_by_key`].
     pub withdraws_key: bool,
     /// The client's connection to this server, if the transaction closed its session or began to close it [in several
     /// steps](begins_end). The caller must close the connection after sending its pending replies.
@@ -121,7 +121,7 @@ impl Awaiting {
 pub struct Answered {
     /// As in [`Done::err`](super::Done::err).
     pub err: ErrorCode,
-    /// As in [`Done::close`](super::Done::close).
+    /// Whether to close the connection after the reply (see [`Done::close`](super::Done::close)).
     pub close: bool,
 }
 
@@ -198,15 +198,15 @@ impl Pipeline {
         self.digest_mismatches
     }
 
-    /// Marks the installed state as fuzzy: a snapshot from an Apache leader may include effects of transactions after
-    /// its zxid. The digest of such a state need not match the leader's. Digests are therefore not compared until
-    /// [`Pipeline::end_fuzzy`] is called or another state is installed.
+    /// Marks the installed state as fuzzy. A snapshot from an Apache leader is fuzzy because it may include effects of
+    /// transactions after its zxid. The digest of such a state may differ from the leader's. Digests are therefore not
+    /// compared until [`Pipeline::end_fuzzy`] is called or another state is installed.
     pub const fn begin_fuzzy(&mut self) {
         self.is_fuzzy = true;
     }
 
-    /// Resumes digest comparison. Call it after applying all transactions that the fuzzy state may have partly
-    /// included.
+    /// Resumes digest comparison. Call it after applying all transactions whose effects a fuzzy snapshot may already
+    /// have included (see `begin_fuzzy`).
     pub const fn end_fuzzy(&mut self) {
         self.is_fuzzy = false;
     }

@@ -25,9 +25,9 @@ use crate::wire::txn::Txn;
 pub struct MemberOptions {
     /// This server's id. A session id contains the id of the server that created the session.
     pub server_id: ServerId,
-    /// `localSessionsEnabled`.
+    /// `localSessionsEnabled`: whether a member may open sessions that only it knows, without replicating them.
     pub local_sessions: bool,
-    /// `localSessionsUpgradingEnabled`.
+    /// Whether a local session may be upgraded to a global session (`localSessionsUpgradingEnabled`).
     pub local_sessions_upgrading: bool,
 }
 
@@ -126,7 +126,7 @@ impl Pipeline {
     /// the last zxid of the new state. If this server is leading, it steps down.
     ///
     /// # Panics
-    /// As [`Pipeline::new`].
+    /// Under the same conditions as [`Pipeline::new`].
     pub fn install(
         &mut self,
         tree: Tree,
@@ -197,7 +197,7 @@ impl Pipeline {
             // Do not revive a closing session, because some of its ephemerals may already be deleted.
             return self.commit_error(header, ErrorCode::SESSION_EXPIRED, sink);
         }
-        // `MOVED` is a placeholder, not a connection. Do not store it: the owner is notified when the session ends.
+        // Do not store `MOVED` as the owner. It is only a placeholder, so it cannot be notified when the session ends.
         let owner = Some(request.owner).filter(|owner| *owner != Owner::MOVED);
         self.sessions.create(header.zxid, request.session, timeout_ms, owner, mono);
         self.commit(header, Txn::CreateSession { timeout_ms }, sink);

@@ -27,18 +27,19 @@ use crate::wire::txn::Txn;
 pub(super) struct Awaited {
     owner: Owner,
     timeout_ms: i32,
-    /// The client was active since the last report to the leader.
+    /// Whether the client has been active since the last report to the leader.
     touched: bool,
-    /// The session was local and is being upgraded. It becomes local again if the upgrade is never committed.
+    /// Whether the session was local and is being upgraded to a global one. It becomes local again if the upgrade is
+    /// never committed.
     was_local: bool,
 }
 
-/// Whether a session must be upgraded before a request.
+/// Whether a local session must be upgraded to a global session before a request can run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Upgrade {
-    /// The request can proceed.
+    /// No upgrade is needed, so the request can proceed.
     NotNeeded,
-    /// A local session creates an ephemeral, so it must become global first.
+    /// The request creates an ephemeral znode in a local session, so the session must become global first.
     Needed,
     /// The session cannot become global. The request will fail with this error.
     Refused(ErrorCode),
@@ -51,8 +52,9 @@ pub enum Route {
     Answered(Done),
     /// Forward the request to the leader.
     Forward {
-        /// Set if the session must be upgraded to a global one first. Before it forwards the request, the caller must
-        /// then forward a createSession for the same session, with xid 0 and this timeout as its body.
+        /// The session timeout, if the local session must first be upgraded to a global one. In that case the caller
+        /// must forward a createSession before the request. The createSession is for the same session, has xid 0, and
+        /// has this timeout as its body.
         upgrade_ms: Option<i32>,
         /// An error that this server has already found in the request. The caller stores it in
         /// [`Awaiting::refused`](super::Awaiting::refused).
@@ -63,7 +65,7 @@ pub enum Route {
 /// The result of a client reconnecting to its session on a learner.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LearnerReopened {
-    /// Decided locally.
+    /// This server decided the result without asking the leader.
     Here(Reopened),
     /// Ask the leader to revalidate the session, and pass its reply to [`Pipeline::revalidated`].
     AskLeader {
@@ -81,7 +83,7 @@ pub enum LearnerReopened {
 /// The result of a client reconnecting to its session on a read-only server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReadOnlyReopened {
-    /// Decided locally.
+    /// This server decided the outcome itself, without a leader.
     Here(Reopened),
     /// The session is global. Close the connection without a reply, so that the client keeps looking for a server that
     /// has a leader (Apache's `RENEW_GLOBAL_SESSION_IN_RO_MODE`).
@@ -101,9 +103,9 @@ impl Pipeline {
         Created { session, password: self.password_of(session), timeout_ms, zxid: self.zxid }
     }
 
-    /// On a learner: chooses the id and timeout of a new session. The learner then forwards a createSession with xid 0
-    /// and the timeout as its body. Once that commits, [`Followed::created`](super::Followed::created) returns the
-    /// session.
+    /// On a learner: chooses the id and timeout of a new session. The learner then forwards a createSession request,
+    /// which has xid 0 and carries the timeout as its body. Once that request commits,
+    /// [`Followed::created`](super::Followed::created) returns the session.
     pub fn ask_session(&mut self, asked_ms: i32, owner: Owner) -> (SessionId, i32) {
         let (session, timeout_ms) = (self.take_session_id(), self.negotiate(asked_ms));
         self.awaited.insert(session, Awaited { owner, timeout_ms, touched: false, was_local: false });
@@ -131,7 +133,8 @@ impl Pipeline {
         expired.into_iter().map(close).collect()
     }
 
-    /// Removes all local sessions. Sessions created in read-only mode end with that mode.
+    /// Removes all local sessions. The server calls this when it leaves read-only mode, because sessions created in
+    /// that mode must not outlive it.
     pub fn forget_local(&mut self) {
         let all: Vec<SessionId> = self.local.iter().map(|(session, _)| session).collect();
         for session in all {
@@ -139,10 +142,11 @@ impl Pipeline {
         }
     }
 
-    /// Records that the client on `owner` was active at `heard`. Works for global, local and awaited sessions.
+    /// Records that the client on `owner` was active at the time `heard`. Works for global and local sessions, and for
+    /// sessions whose `createSession` has not been applied here yet.
     ///
     /// # Errors
-    /// If the session has ended or moved to another connection. The caller must then close this connection.
+    /// If the session has ended or moved to another connection. The caller must then close the connection `owner`.
     pub fn touch(&mut self, session: SessionId, owner: Owner, heard: Instant) -> Result<(), SessionError> {
         for sessions in [&mut self.sessions, &mut self.local] {
             match sessions.touch_by(session, owner, heard) {
@@ -160,7 +164,7 @@ impl Pipeline {
         }
     }
 
-    /// On a learner: the current or last local connection of a global session.
+    /// On a learner: returns the connection to this server that owns a global session, or that owned it last.
     pub fn owner_here(&self, session: SessionId) -> Option<Owner> {
         self.sessions.owner(session).or_else(|| Some(self.awaited.get(&session)?.owner))
     }
@@ -176,14 +180,14 @@ impl Pipeline {
         touched
     }
 
-    /// Whether this request requires a session upgrade (`checkUpgradeSession`).
+    /// Whether this request requires upgrading its local session to a global one (Apache's `checkUpgradeSession`).
     pub fn upgrade_for(&self, session: SessionId, op: OpCode, body: &[u8]) -> Upgrade {
         if !matches!(op, OpCode::CREATE | OpCode::CREATE2 | OpCode::MULTI) || !self.is_local(session) {
             return Upgrade::NotNeeded;
         }
         let creates_ephemeral = match op {
             OpCode::MULTI => decode_multi(&mut Reader::new(body)).is_ok_and(|mut ops| {
-                // A malformed multi needs no upgrade, because the leader will reject it.
+                // The leader will reject a malformed multi, so the session needs no upgrade for it.
                 let is_readable = prep::normalize_multi(&mut ops, true).is_some();
                 let is_ephemeral = |op: &MultiOp<'_>| match op {
                     MultiOp::Create(OpCode::CREATE | OpCode::CREATE2, create) => {
@@ -216,7 +220,8 @@ impl Pipeline {
         self.logged(header, ErrorCode::OK)
     }
 
-    /// Moves a local session to `awaited` until its createSession commits. Returns its timeout and connection.
+    /// Starts to upgrade a local session to a global one: moves it to `awaited`, where it stays until its
+    /// `createSession` transaction is applied. Returns the session's timeout and connection.
     fn take_local(&mut self, session: SessionId) -> (i32, Owner) {
         let timeout_ms = self.local.timeout_ms(session);
         let timeout_ms = timeout_ms.unwrap_or_else(|| panic!("cannot upgrade session {session}: not a local session"));
@@ -358,8 +363,8 @@ impl Pipeline {
         }
     }
 
-    /// Removes a session from the awaited sessions, because its createSession transaction has arrived. Returns the
-    /// connection of the session's client on this server.
+    /// Removes a session from `awaited`, because its `createSession` transaction has arrived. Returns the connection of
+    /// the session's client on this server.
     pub(super) fn take_awaited_owner(&mut self, session: SessionId) -> Option<Owner> {
         // If the leader changed before the createSession was committed, the session may have become local again.
         let local = self.local.owner(session);
@@ -367,8 +372,9 @@ impl Pipeline {
         self.awaited.remove(&session).map(|awaited| awaited.owner).or(local)
     }
 
-    /// After a leader change: stops waiting for the createSession transactions of all awaited sessions, because they
-    /// may never commit. A session that was being upgraded becomes local again.
+    /// Stops waiting for the `createSession` transactions of the sessions in `awaited`. Called after a leader change,
+    /// because those transactions may never commit. A local session that was being upgraded to a global one becomes
+    /// local again.
     pub(super) fn forget_awaited(&mut self, mono: Instant) {
         for (session, awaited) in std::mem::take(&mut self.awaited) {
             if awaited.was_local && self.sessions.timeout_ms(session).is_none() {

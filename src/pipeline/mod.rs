@@ -85,14 +85,14 @@ use crate::wire::txn::{SubTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
 pub struct Options {
     /// Identities and access control lists.
     pub auth: auth::Options,
-    /// `extendedTypesEnabled`: whether TTL znodes can be created.
+    /// `emulate353TTLNodes`: whether to recognize TTL znodes in the format of ZooKeeper 3.5.3.
     pub extended_types: bool,
-    /// `emulate353TTLNodes`.
+    /// Whether to read TTL znodes in the format of ZooKeeper 3.5.3 (`emulate353TTLNodes`).
     pub emulate_353: bool,
-    /// `enforceQuota`.
+    /// `enforceQuota`: whether writes that exceed a hard quota are rejected.
     pub enforce_quota: bool,
-    /// `reconfigEnabled`. A standalone server always rejects a reconfiguration, and this setting only determines the
-    /// error code.
+    /// Whether reconfiguration is allowed (`reconfigEnabled`). A standalone server always rejects a reconfiguration, so
+    /// there this setting only determines the error code.
     pub reconfig_enabled: bool,
     /// `closeSessionTxn.enabled`: whether a `closeSession` record lists the deleted ephemerals (ZOOKEEPER-3145).
     pub close_session_txn: bool,
@@ -154,7 +154,7 @@ pub struct Request<'a> {
     pub op: OpCode,
     /// The encoded request after the header.
     pub body: &'a [u8],
-    /// The client's identities, in the order of [`auth::add_identity`].
+    /// The client's identities, in the order in which [`auth::add_identity`] keeps them.
     pub identities: &'a [Id<'static>],
     /// The client's connection.
     pub owner: Owner,
@@ -163,7 +163,7 @@ pub struct Request<'a> {
 /// Output buffers for one write. The pipeline appends to all three.
 #[derive(Debug)]
 pub struct Sink<'a> {
-    /// One encoded [`TxnRecord`], if [`Done::logged`].
+    /// Receives one encoded [`TxnRecord`] if [`Done::logged`] is set.
     pub log: &'a mut Vec<u8>,
     /// The reply: one frame, or nothing.
     pub reply: &'a mut Vec<u8>,
@@ -174,18 +174,18 @@ pub struct Sink<'a> {
 /// The outcome of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Done {
-    /// The zxid of its transaction, or the previous zxid if it consumed none.
+    /// The zxid of the request's transaction. If the request created no transaction, this is the last zxid before it.
     pub zxid: Zxid,
-    /// The error code for the reply header, set even if there is no reply. A failed multi has OK here and reports its
-    /// errors in the body.
+    /// The error code for the reply header. It is set even if there is no reply. For a failed multi it is OK, because a
+    /// multi reports its errors in the body.
     pub err: ErrorCode,
     /// Whether a record has been appended to [`Sink::log`]: the answer must wait until it is durable.
     pub logged: bool,
     /// Whether to close the connection after the reply, because the session has ended or moved, or the operation is
     /// unknown.
     pub close: bool,
-    /// The connection of the session that this request ended. The caller must close it too. It may differ from the
-    /// connection that sent the request.
+    /// If this request ended a session: the connection that owns that session. The caller must close this connection,
+    /// which may differ from the one that sent the request.
     pub ended: Option<Owner>,
 }
 
@@ -198,7 +198,7 @@ pub struct Created {
     pub password: Password,
     /// The timeout granted, in milliseconds.
     pub timeout_ms: i32,
-    /// The transaction that created it, which has been logged.
+    /// The zxid of the logged transaction that created the session.
     pub zxid: Zxid,
 }
 
@@ -220,7 +220,7 @@ pub enum Reopened {
 /// logging. Further violations are dropped.
 pub const EXCEEDED_MAX: usize = 64;
 
-/// The maximum number of bytes by which a log record is longer than its transaction. They hold the header and digest.
+/// The maximum number of bytes that a log record adds to its transaction, for the header and the digest.
 pub const TXN_OVERHEAD_BYTES: usize = 4096;
 
 /// The maximum total length, in bytes, of the ephemeral paths that a `closeSession` record lists. The limit keeps the
@@ -238,21 +238,21 @@ pub struct Pipeline {
     zxid: Zxid,
     exceeded: Vec<Exceeded>,
     quota_errors: Namespaces<u64>,
-    /// `None` for a standalone server.
+    /// The options of an ensemble member, or `None` for a standalone server.
     ensemble: Option<MemberOptions>,
-    /// Sessions of this server only.
+    /// The local sessions, which only this server knows.
     local: Sessions,
     /// Sessions whose client is connected to this server, but whose createSession has not been applied here yet. There
     /// is at most one entry per client.
     awaited: BTreeMap<SessionId, Awaited>,
-    /// The ensemble's members and synced servers, which the leader supplies for validating the next `reconfig`. If that
-    /// request is valid, its new configuration is stored in `reconfigured`.
+    /// `quorum` lists the ensemble's members and synced servers. The leader supplies it so that the next `reconfig`
+    /// request can be validated. If that request is valid, its new configuration is stored in `reconfigured`.
     quorum: Option<QuorumView>,
     reconfigured: Option<Arc<Membership>>,
     digest_mismatches: u64,
     /// Whether the last digest comparison found a mismatch.
     is_mismatching: bool,
-    /// See [`Pipeline::begin_fuzzy`].
+    /// Whether the installed state may include effects of transactions after its zxid. See [`Pipeline::begin_fuzzy`].
     is_fuzzy: bool,
     /// See [`Pipeline::refuse_growth`].
     refuses_growth: bool,
@@ -263,7 +263,7 @@ impl Pipeline {
     /// Resumes from `tree` and `sessions`. The next transaction gets the zxid after `last`.
     ///
     /// # Panics
-    /// If the tree's owner options differ from `options`, or the tree is ahead of `last`.
+    /// If the tree and `options` interpret `ephemeralOwner` differently, or the tree is ahead of `last`.
     pub fn new(options: Options, tree: Tree, sessions: Sessions, last: Zxid) -> Self {
         Self::check_parts(&options, &tree, last);
         let tick_ms = u32::try_from(sessions.tick().as_millis()).expect("a tick comes from 32 bits of milliseconds");
@@ -275,7 +275,8 @@ impl Pipeline {
             exceeded: Vec::new(),
             quota_errors: Namespaces::default(),
             ensemble: None,
-            // This table never assigns ids: local and global sessions share one id sequence.
+            // The table of local sessions never assigns ids, because local sessions take theirs from the same sequence
+            // as global ones.
             local: Sessions::new(tick_ms, SessionId::NONE),
             awaited: BTreeMap::new(),
             quorum: None,
@@ -333,7 +334,7 @@ impl Pipeline {
         &mut self.sessions
     }
 
-    /// The number of requests that a hard quota rejected.
+    /// The number of requests that a hard quota rejected, per namespace.
     pub const fn quota_errors(&self) -> &Namespaces<u64> {
         &self.quota_errors
     }
@@ -352,7 +353,7 @@ impl Pipeline {
     /// itself.
     ///
     /// Operations that clients may not send are rejected as unknown: `check` outside a multi, `createSession` and
-    /// `deleteContainer`. Apache lacks this check for the last two.
+    /// `deleteContainer`. Apache does not reject `createSession` and `deleteContainer` this way.
     pub fn process(&mut self, now: WallTime, request: &Request<'_>, sink: &mut Sink<'_>) -> Done {
         if self.is_local(request.session) {
             if request.op == OpCode::CLOSE_SESSION {
@@ -382,14 +383,14 @@ impl Pipeline {
         }
     }
 
-    /// Replies UNIMPLEMENTED.
+    /// Answers an unknown operation with UNIMPLEMENTED, and has the connection closed.
     fn refuse_unknown(&self, xid: Xid, reply: &mut Vec<u8>) -> Done {
         // Apache has not assigned a zxid at this point and replies with -1.
         put_header_reply(reply, xid, Zxid(-1), ErrorCode::UNIMPLEMENTED);
         Done { close: true, ..self.unlogged(ErrorCode::UNIMPLEMENTED) }
     }
 
-    /// Creates a session for the client on `owner`.
+    /// Creates a session. `owner` identifies the connection that owns it.
     pub fn create_session(
         &mut self,
         now: WallTime,
@@ -581,7 +582,8 @@ impl Pipeline {
     }
 
     fn close(&mut self, now: WallTime, session: SessionId, cxid: i32, sink: &mut Sink<'_>) -> Done {
-        // Like Apache, skip the owner check. No request can follow a close, and an expiry comes from no connection.
+        // Like Apache, do not check which connection owns the session. No request can follow a close, and an expiry has
+        // no connection to check.
         self.sessions.set_closing(session);
         let header = self.next_header(now, session, cxid, OpCode::CLOSE_SESSION);
         // If the record has no list of ephemerals (`None`), each server looks them up in its own tree.
@@ -728,7 +730,7 @@ enum NotPrepared {
 impl From<DecodeError> for NotPrepared {
     fn from(error: DecodeError) -> Self {
         match error {
-            // Apache has already assigned a zxid when it fails on a null ACL id, so log an error transaction.
+            // Log an error transaction, as Apache does: it detects a null ACL id only after it has assigned a zxid.
             DecodeError::NullId => Self::Refused(ErrorCode::MARSHALLING_ERROR),
             _ => Self::Undecodable,
         }
@@ -752,8 +754,8 @@ fn prepare_single<'a>(prep: &mut Prep<'_>, op: OpCode, body: &'a [u8]) -> Result
 }
 
 /// If the request's first field (the path) is null, returns a copy of the request with an empty path instead. This
-/// imitates Apache, which decodes a null path without error and fails later or not at all. Checks that must tell a null
-/// path from an empty one use `Prep::is_path_null`.
+/// imitates Apache, where a null path is not a decoding error: the request fails in a later check, or succeeds. Checks
+/// that must distinguish a null path from an empty one use `Prep::is_path_null`.
 fn name_null_path(body: &[u8]) -> Option<Vec<u8>> {
     const NULL: [u8; 4] = (-1_i32).to_be_bytes();
     body.strip_prefix(&NULL).map(|rest| [&[0; 4], rest].concat())

@@ -22,11 +22,12 @@ pub(super) struct KeyOptions {
     /// The secret from which this server builds a key if the replicated state has none yet. `None` if this server does
     /// not use keys.
     secret: Option<Secret>,
-    /// This server follows a leader that cannot use a key.
+    /// Whether this server follows a leader that cannot use a session key.
     is_suspended: bool,
-    /// Set if this server must withdraw the current key when it leads. It earlier followed a leader that could not use
-    /// keys. During that time it gave clients Apache-style passwords, even for sessions whose passwords should have
-    /// been derived from the key. No transaction records this, so the server must remember it here.
+    /// Whether this server must withdraw the current key when it becomes the leader. This is necessary after it has
+    /// followed a leader that could not use keys. During that time, this server gave clients Apache-style passwords,
+    /// even for sessions whose passwords should have been derived from the key. No transaction records this, so the
+    /// server must remember it here.
     has_to_withdraw: bool,
 }
 
@@ -57,7 +58,7 @@ impl Pipeline {
         self.keys.has_to_withdraw
     }
 
-    /// The key status that this server reports to its peers.
+    /// The status of the session password key, as this server reports it to its peers.
     pub fn key_use(&self) -> KeyUse {
         match (self.keys.secret, self.tree.view().session_key()) {
             (None, _) => KeyUse::Unable,
@@ -78,21 +79,21 @@ impl Pipeline {
         Passwords(self.session_key()).of(session)
     }
 
-    /// Whether a client has given the right password.
+    /// Whether `given` is the correct password for `session`.
     pub fn is_password_of(&self, session: SessionId, given: &[u8]) -> bool {
         Passwords(self.session_key()).accept(session, given)
     }
 
-    /// On a learner: whether the session's password may depend on a transaction that this server has not received yet,
-    /// namely one that activates or withdraws a key.
+    /// Whether the session's password may depend on a transaction that this learner has not received yet. Such a
+    /// transaction activates or withdraws the key from which passwords are derived.
     pub(super) fn may_leader_know_better(&self, session: SessionId) -> bool {
         let is_used = self.keys.secret.is_some() && !self.keys.is_suspended;
         is_used && generation_of(session).is_some() && !self.is_local(session)
     }
 
-    /// On a learner: whether the leader must also check a password that this server has accepted. This server may not
-    /// have received the session's key yet. Without the key it accepts the Apache-style password, which any client can
-    /// compute.
+    /// On a learner: whether the leader must also check a password that this server has accepted. The check is needed
+    /// because this server might not have received the session's key yet. Without the key, this server accepts the
+    /// Apache-style password, which any client can compute.
     pub(super) fn has_to_ask_for(&self, session: SessionId) -> bool {
         let key = self.tree.view().session_key();
         let is_known =
@@ -122,8 +123,8 @@ impl Pipeline {
         Some(SessionKey { secret, generation, stage: KeyStage::InUse })
     }
 
-    /// On a standalone server, before a session is created: activates a key if none is active. The createSession
-    /// transaction must carry the returned key.
+    /// Activates and returns a session key if this is a standalone server without an active key. Call it before
+    /// creating a session. The `createSession` transaction must carry the returned key.
     pub(super) fn take_first_key(&mut self) -> Option<SessionKey> {
         if self.ensemble.is_some() || self.key_use() != KeyUse::Unused {
             return None;
@@ -133,7 +134,8 @@ impl Pipeline {
         Some(key)
     }
 
-    /// On a leader: activates a key, or announces the active key again. All members must support keys.
+    /// On a leader: activates a session password key, or announces the active key again. Call it only if all members
+    /// support such keys.
     pub fn bring_key_into_use(&mut self, now: WallTime, sink: &mut Sink<'_>) -> Done {
         let in_use = self.tree.view().session_key().filter(|key| key.stage == KeyStage::InUse);
         match in_use.or_else(|| self.next_key()) {
@@ -142,8 +144,8 @@ impl Pipeline {
         }
     }
 
-    /// On a leader: withdraws the key. After this transaction, each member must close its connections whose passwords
-    /// were derived from the key ([`Self::owners_by_key`]).
+    /// On a leader: creates a transaction that withdraws the session password key. After applying it, each member must
+    /// close the connections whose session passwords were derived from that key ([`Self::owners_by_key`]).
     pub fn withdraw_key(&mut self, now: WallTime, sink: &mut Sink<'_>) -> Done {
         self.keys.has_to_withdraw = false;
         let key = self.tree.view().session_key().map(SessionKey::withdrawn);
@@ -164,9 +166,9 @@ impl Pipeline {
         done
     }
 
-    /// The connections whose clients received passwords derived from the key that was just withdrawn. These clients
-    /// must reconnect to receive an Apache-style password, which every server accepts. Local sessions are excluded,
-    /// because they cannot move to another server.
+    /// Returns the connections whose session passwords were derived from the session key. After the key is withdrawn,
+    /// their clients must reconnect to receive an Apache-style password, which every server accepts. Local sessions are
+    /// excluded, because they cannot move to another server.
     pub fn owners_by_key(&self) -> Vec<Owner> {
         let Some(key) = self.tree.view().session_key() else { return Vec::new() };
         let sessions = self.sessions.iter().map(|(session, _)| session);

@@ -1,7 +1,7 @@
 //! Validates a request and turns it into a transaction or an error (Apache's `PrepRequestProcessor.pRequest2Txn`).
 //!
-//! A [`Prep`] only reads the head of the tree. The checks run in Apache's order, which determines the error that a
-//! client sees.
+//! A [`Prep`] reads the newest state of the tree and never modifies it. The checks run in the same order as Apache's,
+//! because the order determines which error a client sees.
 //!
 //! An operation in a multi must see the effects of earlier operations, which are not in the tree yet. A small temporary
 //! overlay of pending znodes holds them. A multi that fails at its last operation has therefore changed nothing.
@@ -29,9 +29,9 @@ use crate::wire::txn::{CreateKind, CreateTxn, Txn};
 /// The results of the session checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct SessionState {
-    /// For any write (`checkSession`).
+    /// The result of the check that applies to every write (Apache's `checkSession`).
     pub(super) any: Result<(), ErrorCode>,
-    /// For a write that makes the session own an ephemeral (`checkGlobalSession`).
+    /// The result for a write that creates an ephemeral znode, which needs a global session (`checkGlobalSession`).
     pub(super) global: Result<(), ErrorCode>,
 }
 
@@ -94,15 +94,15 @@ pub(super) struct Prep<'p> {
     /// the validation where Apache checks the session, so that clients see the same error codes.
     session_state: SessionState,
     verdicts: Verdicts,
-    /// The byte budget for the remaining ACLs of the request.
+    /// How many more bytes of ACLs this request may use.
     acl_bytes_left: usize,
-    /// The overlay of a multi: znodes changed by earlier operations, `None` if deleted.
+    /// In a multi: the znodes that its earlier operations have changed, by path. A deleted znode maps to `None`.
     pending: Option<BTreeMap<String, Option<Pending>>>,
-    /// The request's path was null and has been replaced with the empty path.
+    /// Whether the request's path was null and has been replaced with the empty path.
     pub(super) is_path_null: bool,
-    /// Memory is low, so operations that add data are rejected.
+    /// Whether operations that add data are rejected because memory is low.
     pub(super) refuses_growth: bool,
-    /// Quotas that are exceeded.
+    /// The quotas that the request exceeds.
     pub(super) exceeded: Vec<Exceeded>,
 }
 
@@ -152,7 +152,7 @@ impl<'p> Prep<'p> {
         Ok(txns)
     }
 
-    /// `create`, `create2`, `createContainer`, `createTTL`.
+    /// Validates a `create`, `create2`, `createContainer` or `createTTL` request, and returns its transaction.
     pub(super) fn create<'a>(&mut self, op: OpCode, request: &CreateRequest<'a>) -> Result<Txn<'a>, ErrorCode> {
         let mode = request.mode().ok_or(ErrorCode::BAD_ARGUMENTS)?;
         if let Some(ttl_ms) = mode.ttl_ms() {
@@ -231,7 +231,7 @@ impl<'p> Prep<'p> {
         Ok(Txn::Create(CreateTxn { path, data: request.data, acl, kind, parent_cversion }))
     }
 
-    /// `delete`.
+    /// Validates a `delete` request and creates its transaction.
     pub(super) fn delete<'a>(&mut self, request: &PathVersionRequest<'a>) -> Result<Txn<'a>, ErrorCode> {
         self.session_state.any?;
         self.path_is_there()?;
@@ -268,7 +268,7 @@ impl<'p> Prep<'p> {
         Ok(Txn::Delete { path: path.into() })
     }
 
-    /// `setData`.
+    /// Validates a `setData` request and turns it into a transaction.
     pub(super) fn set_data<'a>(&mut self, request: &SetDataRequest<'a>) -> Result<Txn<'a>, ErrorCode> {
         self.session_state.any?;
         if !is_valid_path(&request.path) {
@@ -287,7 +287,7 @@ impl<'p> Prep<'p> {
         Ok(Txn::SetData { path: request.path.clone(), data: request.data, version })
     }
 
-    /// `setACL`.
+    /// Validates a `setACL` request and builds its transaction.
     pub(super) fn set_acl<'a>(&mut self, request: &SetAclRequest<'a>) -> Result<Txn<'a>, ErrorCode> {
         self.session_state.any?;
         if !is_valid_path(&request.path) {
@@ -305,7 +305,7 @@ impl<'p> Prep<'p> {
         Ok(Txn::SetAcl { path: request.path.clone(), acl, version })
     }
 
-    /// `check`, within a multi.
+    /// Validates a `check` operation of a multi request, and returns its transaction.
     fn check<'a>(&self, request: &PathVersionRequest<'a>) -> Result<Txn<'a>, ErrorCode> {
         self.session_state.any?;
         if !is_valid_path(&request.path) {
@@ -398,8 +398,8 @@ pub(super) fn sequential(path: &str, number: i32) -> String {
     format!("{path}{number:010}")
 }
 
-/// The version after a change, if `expected` is the current version or -1 (`checkAndIncVersion`). On wraparound it
-/// skips -1, which means "any version" (ZOOKEEPER-4743).
+/// Returns the incremented version, like Apache's `checkAndIncVersion`. Fails unless `expected` is the current version
+/// or -1, which means "any version". On wraparound, the result skips -1 (ZOOKEEPER-4743).
 fn next_version(present: i32, expected: i32) -> Result<i32, ErrorCode> {
     if expected != -1 && expected != present {
         return Err(ErrorCode::BAD_VERSION);

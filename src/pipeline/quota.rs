@@ -11,7 +11,8 @@ pub struct Exceeded {
     pub subject: String,
     /// True for a byte quota, false for a znode count quota.
     pub is_bytes: bool,
-    /// A hard quota rejects the write. A soft quota is only reported.
+    /// Whether the quota is hard. Exceeding a hard quota rejects the write, while exceeding a soft quota is only
+    /// reported.
     pub is_hard: bool,
     /// The usage after the write.
     pub usage: i64,
@@ -19,7 +20,8 @@ pub struct Exceeded {
     pub limit: i64,
 }
 
-/// Checks that `count` more znodes and `bytes` more data at `path` fit the quota. Reports violations to `note`.
+/// Checks that the quota allows `count` more znodes and `bytes` more bytes of data at `path`. Calls `note` for each
+/// violation.
 ///
 /// As in Apache, usage comes from the tree and excludes earlier operations of the same multi.
 ///

@@ -23,18 +23,18 @@ use crate::wire::op::OpCode;
 use crate::wire::request::{PathKindRequest, PathWatchRequest, SetWatchesRequest, decode_path};
 use crate::wire::watch_event::{EventType, put_event_frame};
 
-/// The zxid in a missed event that setWatches sends to a reconnecting client. Such an event is not tied to a
-/// transaction (Apache's `WatchedEvent.NO_ZXID`).
+/// The zxid of the events that `setWatches` sends to a reconnecting client for changes that it missed. Such an event is
+/// not tied to a transaction (Apache's `WatchedEvent.NO_ZXID`).
 const NO_ZXID: Zxid = Zxid(-1);
 
 /// The client that sent a read.
 #[derive(Clone, Copy, Debug)]
 pub struct Asker<'a> {
-    /// Its connection's slot in the watch table.
+    /// The slot of the client's connection in the watch table.
     pub watcher: Watcher,
-    /// Its session.
+    /// The client's session.
     pub session: SessionId,
-    /// Its identities, in the order of [`auth::add_identity`].
+    /// The client's identities, in the order that [`auth::add_identity`] maintains.
     pub identities: &'a [Id<'static>],
 }
 
@@ -212,7 +212,7 @@ impl<'a> Answer<'a> {
                 let path = decode_path(body)?.ok_or(DecodeError::NullPath)?;
                 let znode = self.find(&path).ok_or(ErrorCode::NO_NODE)?;
                 self.may(znode, Perms::READ)?;
-                // For the empty path, Apache also counts the root.
+                // If the path is empty, Apache counts the root itself in addition to its descendants.
                 out.put_len(self.view.all_children_number(znode.path()) + usize::from(path.is_empty()));
             }
             OpCode::GET_EPHEMERALS => {
@@ -287,7 +287,7 @@ impl<'a> Answer<'a> {
         Ok(znode)
     }
 
-    /// Each read gets its own result or error. As in Apache, watch flags are ignored.
+    /// Answers a `multiRead`. Each read gets its own result or error. As in Apache, watch flags are ignored.
     fn multi_read(&mut self, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
         let whole = out.len();
         let ops = match decode_multi(body) {
@@ -361,7 +361,7 @@ impl<'a> Answer<'a> {
         Ok(left.fold(Ok(()), Result::and)?)
     }
 
-    /// As in Apache, reads treat the empty path as the root.
+    /// Looks up a znode. Like Apache, it treats the empty path as the root.
     fn find(&self, path: &str) -> Option<&'a Znode> {
         self.view.znode(if path.is_empty() { "/" } else { path })
     }

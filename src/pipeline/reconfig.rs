@@ -35,7 +35,8 @@ pub struct QuorumView {
 }
 
 impl Pipeline {
-    /// The leader must call this before it processes a `reconfig`.
+    /// Gives the pipeline the leader's current view of the ensemble. The leader must call this before it processes a
+    /// `reconfig`.
     pub fn set_quorum(&mut self, view: QuorumView) {
         self.quorum = Some(view);
     }

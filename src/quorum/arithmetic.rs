@@ -2,8 +2,8 @@
 //!
 //! Safety depends on one property: any two quorums of a configuration share a server.
 //!
-//! Sources: `QuorumMaj`, `QuorumHierarchical` and `SyncedLearnerTracker`, which counts only voting members. Here the
-//! caller passes the voters to every check, so a non-voter can never be counted.
+//! Sources: `QuorumMaj`, `QuorumHierarchical` and `SyncedLearnerTracker`. The last of these counts only voting members.
+//! In this module, the caller passes the voters to every check, so a non-voter can never be counted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,8 @@ use crate::ids::ServerId;
 pub enum Quorums {
     /// More than half of the participants.
     Majority,
-    /// More than half of the groups, each with more than half of its weight.
+    /// A quorum needs more than half of the groups. A group counts if the servers that agree hold more than half of
+    /// that group's weight.
     Hierarchical {
         /// Group of each server.
         groups: BTreeMap<ServerId, i64>,

@@ -27,9 +27,10 @@ pub enum Change<'a> {
 /// The constraints on every configuration of this ensemble.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ChangeRules {
-    /// `standaloneEnabled`: the ensemble cannot shrink to one voter, because a single server would run standalone.
+    /// Whether `standaloneEnabled` is set. If so, the ensemble cannot shrink to one voter, because a single server
+    /// would run standalone.
     pub standalone_enabled: bool,
-    /// `multiAddress.enabled`.
+    /// Whether a member may have several addresses (`multiAddress.enabled`).
     pub multi_address: bool,
 }
 

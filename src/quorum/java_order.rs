@@ -42,7 +42,7 @@ pub(super) fn java_order(keys: impl IntoIterator<Item = i64>) -> Vec<i64> {
 mod tests {
     use super::*;
 
-    /// Orders printed by Java 17's HashMap (see `membership::tests` for whole texts).
+    /// The expected orders come from Java 17's HashMap. `membership::tests` checks complete configuration texts.
     #[test]
     fn ids_are_listed_in_java_hash_map_order() {
         assert!(java_order([]).is_empty());

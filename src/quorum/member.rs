@@ -1,8 +1,9 @@
 //! One member of an ensemble: the value of `server.N`.
 //!
-//! `host:quorumPort:electionPort[:participant|observer][|host2:...][;[clientHost:]clientPort][;[host:]securePort]` with IPv6
-//! hosts in brackets. Host names are kept as names: they are resolved when a connection is made, as an address may move.
-//! Sources: `QuorumPeer.QuorumServer`, `ConfigUtils.getHostAndPort`.
+//! The syntax is
+//! `host:quorumPort:electionPort[:participant|observer][|host2:...][;[clientHost:]clientPort][;[host:]securePort]`.
+//! IPv6 hosts are written in brackets. A host name is resolved only when a connection is made, because its address may
+//! change. Sources: `QuorumPeer.QuorumServer`, `ConfigUtils.getHostAndPort`.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
@@ -29,10 +30,11 @@ pub struct QuorumError {
 pub enum QuorumErrorKind {
     /// A configuration line is not well formed.
     Form,
-    /// Two configuration lines contradict each other.
+    /// A server id, group id or weight is not a number. This case has its own category because Apache rejects such a
+    /// `reconfig` with MARSHALLING_ERROR instead of BAD_ARGUMENTS.
     Conflict,
-    /// A server id, group id or weight is not a number. This is a separate category because Apache answers a `reconfig`
-    /// with such a mistake with a marshalling error instead of bad arguments.
+    /// A server id, group id or weight is not a number. This is a separate category because Apache rejects such a
+    /// `reconfig` with `MARSHALLINGERROR` instead of `BADARGUMENTS`.
     Number,
     /// The configuration has no voting member.
     NoVoter,
@@ -81,8 +83,8 @@ impl HostPort {
         Self { host: written.java_host(), port }
     }
 
-    /// The host as Java's `InetSocketAddress.getHostString` gives it: a name as written, an address in Java's form (IPv6
-    /// with all eight groups), without brackets.
+    /// Formats the host like Java's `InetSocketAddress.getHostString`. A host name stays as written. An IP address is
+    /// written in Java's form: IPv6 has all eight groups and no brackets.
     pub fn java_host(&self) -> String {
         let (address, zone) = match self.host.find('%') {
             Some(at) => self.host.split_at(at),
@@ -122,12 +124,12 @@ pub enum PeerType {
     /// It votes and may lead.
     #[default]
     Participant,
-    /// It follows without a vote.
+    /// A member that follows the leader but does not vote.
     Observer,
 }
 
 impl PeerType {
-    /// `participant` or `observer`, in any case.
+    /// Parses `participant` or `observer`, ignoring case.
     pub fn parse(text: &str) -> Option<Self> {
         match text.trim().to_lowercase().as_str() {
             "participant" => Some(Self::Participant),
@@ -151,18 +153,18 @@ impl fmt::Display for PeerType {
 pub struct PeerAddress {
     /// Where followers connect to the leader.
     pub quorum: HostPort,
-    /// Where votes are exchanged.
+    /// The address of the election port, on which members exchange votes.
     pub election: HostPort,
 }
 
-/// One `server.N`.
+/// A member of the ensemble, as described by one `server.N` line of the configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     /// The N of `server.N`.
     pub id: ServerId,
     /// Its addresses, more than one only with `multiAddress.enabled`. Never empty.
     pub addresses: Vec<PeerAddress>,
-    /// Its role.
+    /// The member's role: participant or observer.
     pub peer_type: PeerType,
     /// The client address, if the line has one. The host is `0.0.0.0` if only a port is given.
     pub client: Option<HostPort>,
@@ -177,7 +179,7 @@ impl Member {
     /// Reads the value of `server.<id>`.
     ///
     /// # Errors
-    /// If it does not have the form above, or names several addresses while `multi_address` is false.
+    /// Fails if `text` is not a valid `server.N` value, or lists several addresses while `multi_address` is false.
     pub fn parse(id: ServerId, text: &str, multi_address: bool) -> Result<Self, QuorumError> {
         let form = |problem: String| QuorumError::form(problem, FORM);
         let parts = java_split(text, ';');
@@ -301,7 +303,7 @@ fn host_and_port(text: &str) -> Result<Vec<&str>, String> {
     Ok(words)
 }
 
-/// `String.split` of Java: empty strings at the end are dropped.
+/// Splits like Java's `String.split`, which drops trailing empty strings.
 pub(super) fn java_split(text: &str, separator: char) -> Vec<&str> {
     let mut words: Vec<_> = text.split(separator).collect();
     while words.len() > 1 && words.last().is_some_and(|word| word.is_empty()) {

@@ -3,8 +3,8 @@
 //! The text is Apache's `QuorumVerifier.toString`. It appears in every election notification, in NEWLEADER and in
 //! `/zookeeper/config`. Members with the same configuration lines write the same bytes.
 //!
-//! A [`Membership`] parsed here or by `config` has at least one participant and at most [`MEMBERS_MAX`] members. In a
-//! hierarchy, every participant has a group and a weight.
+//! A [`Membership`] parsed here or by `config` has at least one participant and at most [`MEMBERS_MAX`] members. With
+//! hierarchical quorums, every participant has a group and a weight.
 //!
 //! Sources: `QuorumMaj`, `QuorumHierarchical`, `QuorumPeerConfig.parseDynamicConfig`.
 
@@ -88,10 +88,10 @@ impl Membership {
         self.members == other.members && self.quorums == other.quorums
     }
 
-    /// Whether a `reconfig` created this configuration version. A test for a nonzero version would be wrong. A
-    /// hand-written configuration has version 0, and the first leader changes that to its epoch's zxid with counter 0,
-    /// although no member changes (ZOOKEEPER-1783). Older Apache leaders do so even if `reconfigEnabled` is false. The
-    /// zxid of a real `reconfig` always has a nonzero counter.
+    /// Whether a `reconfig` created this configuration version. Such a version is a zxid with a nonzero counter.
+    /// Checking only for a nonzero version would be wrong. A hand-written configuration has version 0, but the first
+    /// leader replaces that with the zxid of its epoch and counter 0, without changing any member (ZOOKEEPER-1783).
+    /// Older Apache leaders do so even if `reconfigEnabled` is false.
     pub const fn is_reconfiguration(version: i64) -> bool {
         Zxid(version).counter() != 0
     }
@@ -129,8 +129,8 @@ impl Membership {
         text
     }
 
-    /// Parses Apache's text of `key=value` lines. As in a Properties file, whitespace, comments and `:` for `=` are
-    /// allowed.
+    /// Parses a configuration in Apache's text format, which consists of `key=value` lines. As in a Java properties
+    /// file, whitespace and comments are allowed, and `:` may replace `=`.
     ///
     /// # Errors
     /// If a line is invalid, lines contradict each other, or there is no voting member.
@@ -221,8 +221,8 @@ fn number(text: &str) -> Result<i64, QuorumError> {
 mod tests {
     use super::*;
 
-    /// Configuration lines passed to Apache's `QuorumMaj` and `QuorumHierarchical` (zookeeper.jar 3.8.0, Java 17), each
-    /// with the resulting `toString` output.
+    /// Pairs of configuration text and the `toString` output that Apache's `QuorumMaj` or `QuorumHierarchical` produced
+    /// for it (zookeeper.jar 3.8.0, Java 17).
     const JAVA: &[(&str, &str)] = &[
         (
             "server.1=127.0.0.1:2888:3888\nserver.2=127.0.0.1:2889:3889\nserver.3=127.0.0.1:2890:3890:observer",

@@ -34,11 +34,11 @@ impl Published {
 
 /// Consecutive writes and the resulting tree version.
 pub struct Segment {
-    /// The tree after all of its writes.
+    /// The tree after all writes of this segment.
     pub version: Version,
-    /// The changes made by its writes, in order.
+    /// The changes that the segment's writes made, in order.
     pub changes: Vec<Change>,
-    /// Answers by shard, in the order of the writes.
+    /// The responses to the writes, in one list per shard. Each list is in the order of the writes.
     pub replies: Vec<Vec<Reply>>,
     /// The frames that the replies point into.
     pub frames: Vec<u8>,
@@ -47,7 +47,7 @@ pub struct Segment {
 /// A response that is held until its batch is durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
-    /// The receiver.
+    /// The connection that receives the response.
     pub connection: ConnectionId,
     /// How many of the segment's znode changes precede this response. The shard fires their watches before it sends the
     /// response.
@@ -67,9 +67,9 @@ pub enum ReplyKind {
     Opened {
         /// The session.
         session: SessionId,
-        /// Its timeout.
+        /// The session's timeout.
         timeout_ms: i32,
-        /// Its password.
+        /// The session's password.
         password: Password,
     },
     /// The handshake failed: no such session, or a wrong password.

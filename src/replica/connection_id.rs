@@ -10,12 +10,12 @@ pub struct ConnectionId {
     pub shard: u8,
     /// The slot within the shard.
     pub slot: u32,
-    /// Counts the uses of the slot, starting at 1 and wrapping at 24 bits.
+    /// The number of times that the slot has been used. It starts at 1 and wraps around at 24 bits.
     pub generation: u32,
 }
 
 impl ConnectionId {
-    /// Bits of the generation.
+    /// The number of bits that `generation` takes in a packed id.
     const GENERATION_BITS: u32 = 24;
 
     /// The generation after `generation`; never 0, so that no packed id is 0.
@@ -29,7 +29,7 @@ impl ConnectionId {
         Owner(((self.shard as u64) << 56) | ((self.generation as u64) << 32) | self.slot as u64)
     }
 
-    /// Unpacks an id from the session table.
+    /// Unpacks the connection id that the session table stores as a session's `Owner`.
     pub const fn of(owner: Owner) -> Self {
         Self {
             shard: (owner.0 >> 56) as u8,

@@ -20,15 +20,15 @@ pub use crate::zab::{LearnerRank, LinkId};
 /// Replica settings, filled in by `config`.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How many shards there are.
+    /// The number of shards.
     pub shards: usize,
-    /// Transactions after which a snapshot is written, at the latest (`snapCount`).
+    /// Maximum number of transactions between two snapshots (`snapCount`).
     pub snapshot_txns_max: u64,
-    /// Bytes of log after which a snapshot is written, at the latest (`snapSizeLimitInKb`); 0: no limit.
+    /// A snapshot is written after at most this many bytes of log (`snapSizeLimitInKb`). 0 means no limit.
     pub snapshot_bytes_max: u64,
     /// Interval between checks of container and TTL znodes, in milliseconds (`znode.container.checkIntervalMs`).
     pub container_check_interval_ms: u64,
-    /// How many of them may be removed in a minute (`znode.container.maxPerMinute`).
+    /// How many container and TTL znodes may be removed per minute (`znode.container.maxPerMinute`).
     pub containers_per_minute_max: u32,
     /// Random seed, used to stagger snapshots and to derive the ids of new logs.
     pub seed: u64,
@@ -60,14 +60,14 @@ pub enum Event {
 
     /// The configurations are durable. Sent once per [`Action::Configure`].
     Configured,
-    /// The configurations could not be saved. A restart would use the previous ones.
+    /// Saving the ensemble configurations failed. A restart would use the previously saved ones.
     ConfigureFailed,
 
     /// A vote arrived on the election port.
     Notification {
-        /// The sender.
+        /// The server that sent the vote.
         from: ServerId,
-        /// The frame without its length.
+        /// The frame without its length prefix.
         bytes: Vec<u8>,
     },
     /// An election connection to this peer is established. It carries votes in both directions.
@@ -78,7 +78,7 @@ pub enum Event {
     LinkOpened(LinkId, SocketAddr),
     /// Bytes received from a learner.
     LinkBytes(LinkId, Vec<u8>),
-    /// More of a snapshot was sent to the learner ([`Action::SnapshotToLink`]).
+    /// Another part of the snapshot requested by [`Action::SnapshotToLink`] was sent to the learner.
     LinkProgress(LinkId),
     /// The kernel has accepted everything queued for the learner before [`Action::TellWhenSent`].
     LinkSent(LinkId),
@@ -96,9 +96,9 @@ pub enum Event {
 
 /// A state read back from the disk.
 pub struct Reloaded {
-    /// Its znodes.
+    /// The tree of znodes.
     pub tree: Tree,
-    /// Its sessions and their timeouts in milliseconds.
+    /// The sessions, each with its timeout in milliseconds.
     pub sessions: BTreeMap<SessionId, i32>,
 }
 
@@ -110,7 +110,7 @@ impl From<Recovered> for Reloaded {
 
 /// An operation that the caller performs for the replica.
 pub enum Action {
-    /// Pass this command to the log core, and its reports back as [`Event::Log`].
+    /// Pass this command to the log core. Return the log core's reports to the replica as [`Event::Log`].
     Log(Command),
     /// Send a message to a shard.
     ToShard(usize, ToShard),
@@ -124,12 +124,12 @@ pub enum Action {
         last_seen: Option<Arc<Membership>>,
     },
 
-    /// Send a vote, connecting first if necessary. It replaces an unsent vote for the same server. Resend it after a
-    /// reconnect.
+    /// Send a vote, connecting first if necessary. The vote replaces any unsent vote to the same server. After a
+    /// reconnect, the caller must send the vote again.
     Notify {
-        /// The receiver.
+        /// The server to send the frame to.
         to: ServerId,
-        /// The frame without its length.
+        /// The encoded vote, without the length prefix.
         bytes: Arc<[u8]>,
     },
     /// If true, accept learners on the quorum port. If false, close the port and all links.
@@ -138,7 +138,7 @@ pub enum Action {
     ToLink(LinkId, Vec<u8>),
     /// Send this state to a learner in Apache's snapshot format, in order with everything else on the link.
     SnapshotToLink {
-        /// The receiver.
+        /// The link to the learner that receives the snapshot.
         link: LinkId,
         /// The tree.
         version: Version,
@@ -152,7 +152,7 @@ pub enum Action {
     /// Encode each with [`put_committed`](crate::wire::quorum::put_committed). The records are durable. If they cannot
     /// be read, close the connection and report [`Event::LinkClosed`].
     LogToLink {
-        /// The receiver.
+        /// The link to the learner that receives the records.
         link: LinkId,
         /// The last record that the learner has.
         after: Zxid,
@@ -163,8 +163,8 @@ pub enum Action {
     TellWhenSent(LinkId),
     /// Close a learner's connection after sending its queued data.
     CloseLink(LinkId),
-    /// Resolve this server's configured addresses. Answer promptly with [`Event::MemberAddresses`], even if DNS is
-    /// unavailable.
+    /// Resolve the configured addresses of the given member. Answer promptly with [`Event::MemberAddresses`], even if
+    /// DNS is unavailable.
     LookUpMember(ServerId),
     /// Connect to the leader, retrying as configured. Answer with [`Event::LeaderConnected`] or [`Event::LeaderLost`].
     Dial(DialId, ServerId),

@@ -1,8 +1,8 @@
-//! Refuses writes that add data while memory is low, as on a full disk. Otherwise an allocation would eventually fail,
-//! or the kernel would kill the process. Deletes, session closes and reads continue.
+//! Refuses writes that add data while memory is low, just as the server does when its disk is full. Otherwise an
+//! allocation would eventually fail, or the kernel would kill the process. Deletes, session closes and reads continue.
 //!
-//! The caller measures memory on each tick. Because clients can write a lot between ticks, it also measures whenever
-//! another [`LOOK_AFTER_BYTES`] have been logged.
+//! The caller measures memory on each tick. Clients can write a lot between ticks, so the caller also measures after
+//! every [`LOOK_AFTER_BYTES`] bytes written to the log.
 //!
 //! The process usually keeps its memory when znodes are deleted, and the tree reuses that memory for new znodes. So if
 //! the tree is smaller than at its peak, the difference counts as free memory.
@@ -29,14 +29,15 @@ const LOOK_AFTER_BYTES: u64 = 16 << 20;
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     is_short: bool,
-    /// Peak bytes used by the process and by the tree.
+    /// The peak memory use of the process and the peak size of the tree, in bytes.
     peak: (u64, u64),
     /// The total bytes given to the log, as of the last memory measurement.
     log_given: u64,
 }
 
 impl Memory {
-    /// The bytes available for new data, given that the tree currently holds `data` bytes.
+    /// The bytes available for new data. The process uses `used` bytes of at most `most`, and the tree holds `data`
+    /// bytes.
     fn free(&mut self, used: u64, most: u64, data: u64) -> u64 {
         self.peak = (self.peak.0.max(used), self.peak.1.max(data));
         let (peak_used, peak_data) = self.peak;
@@ -49,13 +50,14 @@ impl Memory {
         self.is_short
     }
 
-    /// Whether enough was logged that memory should be measured before the next tick.
+    /// Whether so many bytes were written to the log since the last memory check that the next check should not wait
+    /// for a tick.
     pub(super) const fn is_due(&self, core: &Core) -> bool {
         core.room().given().abs_diff(self.log_given) >= LOOK_AFTER_BYTES
     }
 
-    /// Takes a measurement: the process uses `used` bytes and may use `most`. Tells the pipeline whether to refuse
-    /// writes that add data. Returns whether the reserve is almost used up.
+    /// Processes a memory measurement: the process uses `used` bytes, and its limit is `most` bytes. Tells the pipeline
+    /// whether to refuse writes that add data. Returns whether the reserve is almost used up.
     pub(super) fn update(&mut self, core: &mut Core, used: u64, most: u64) -> bool {
         let view = core.pipeline().view();
         let data = view.approximate_data_size() + view.node_count() as u64 * ZNODE_BYTES;

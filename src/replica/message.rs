@@ -20,12 +20,12 @@ use crate::zab::LinkId;
 use super::batch::Published;
 pub use super::connection_id::ConnectionId;
 
-/// A shard's messages since its previous batch.
+/// The messages that a shard has collected for the replica since it sent its previous batch.
 #[derive(Debug, Default)]
 pub struct ShardBatch {
-    /// The concatenated request bodies.
+    /// The items, in the order in which they happened on the shard.
     pub bodies: Vec<u8>,
-    /// In the order in which they happened on the shard.
+    /// The messages, in the order in which the shard produced them.
     pub items: Vec<ShardItem>,
 }
 
@@ -43,7 +43,7 @@ pub enum ShardItem {
     Connect(Connect),
     /// A write request or a `sync`.
     Write(Write),
-    /// A client was active, which keeps its session alive.
+    /// The shard heard from a client. This keeps the client's session alive.
     Heard {
         /// The client's connection.
         connection: ConnectionId,
@@ -54,24 +54,24 @@ pub enum ShardItem {
     },
     /// A query that needs data from every shard and the replica, for a four-letter command.
     Ask(Ask),
-    /// This shard's part of the answer to a question.
+    /// This shard's contribution to the answer to an `Ask` query.
     Told(Ask, Part),
 }
 
 /// The handshake of a connection.
 #[derive(Debug)]
 pub struct Connect {
-    /// The connection.
+    /// The connection on which the handshake arrived.
     pub connection: ConnectionId,
     /// The session to resume, or `SessionId::NONE` for a new one.
     pub session: SessionId,
     /// The session password, or `None` if it had the wrong length.
     pub password: Option<Password>,
-    /// The timeout asked for, in milliseconds.
+    /// The session timeout that the client requested, in milliseconds.
     pub timeout_ms: i32,
-    /// The newest state that the client has seen.
+    /// The newest zxid that the client has seen.
     pub last_zxid_seen: Zxid,
-    /// When the shard handed it over.
+    /// When the shard passed this handshake to the replica.
     pub handed: Instant,
 }
 
@@ -89,12 +89,12 @@ impl Connect {
     }
 }
 
-/// A request that is not answered by the shard.
+/// A request that the shard does not answer itself, and passes to the replica.
 #[derive(Debug)]
 pub struct Write {
     /// The connection.
     pub connection: ConnectionId,
-    /// Its session.
+    /// The connection's session.
     pub session: SessionId,
     /// The client's request id.
     pub xid: Xid,
@@ -102,18 +102,18 @@ pub struct Write {
     pub op: OpCode,
     /// The client's identities, for ACL checks.
     pub identities: Arc<[Id<'static>]>,
-    /// Its body within [`ShardBatch::bodies`].
+    /// The position of the request's body in [`ShardBatch::bodies`].
     pub body: Range<usize>,
     /// Whether the session has reads queued between its previous write and this one. Those reads must see the state
     /// between the two writes, so that state needs its own tree version.
     pub after_read: bool,
-    /// When the shard handed it over.
+    /// When the shard passed the request to the replica.
     pub handed: Instant,
 }
 
 #[cfg(test)]
 impl Write {
-    /// Builds a write from a client without identities, as the only request of its batch.
+    /// Builds a write that is the only request of its batch. Its client has no authenticated identities.
     pub(super) fn alone(connection: ConnectionId, session: SessionId, xid: i32, op: OpCode, body: &[u8]) -> Self {
         Self {
             connection,
@@ -142,15 +142,15 @@ pub struct Ask {
 /// The kinds of queries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Question {
-    /// Counters, latencies, totals.
+    /// The server's statistics: counters, latencies and totals.
     Stats,
-    /// The connections, one by one.
+    /// The details of each connection.
     Connections,
     /// The sessions and their ephemerals.
     Sessions,
-    /// The watches, one by one.
+    /// A list of all watches.
     Watches,
-    /// Reset the counters and latencies. The answer carries their last values.
+    /// Reset the counters and latencies. The answer carries their values from before the reset.
     ResetStats,
     /// Reset the counters of each connection.
     ResetConnections,
@@ -159,14 +159,14 @@ pub enum Question {
 /// A message from the replica to a shard.
 #[derive(Clone)]
 pub enum ToShard {
-    /// A batch is durable: its versions, events and answers.
+    /// The tree versions, watch events and responses of a batch that has become durable.
     Published(Arc<Published>),
     /// Close this connection: its session has moved, or the server no longer accepts its requests.
     Displaced(ConnectionId),
     /// The session of this connection has moved to another server. Close the connection at its next request other than
     /// `closeSession`, as Apache's leader does. If no such request arrives, close it after one tick.
     Left(ConnectionId),
-    /// Send this shard's part of the answer to a query ([`ShardItem::Told`]).
+    /// Asks the shard for its share of the answer to a query. The shard replies with [`ShardItem::Told`].
     Tell(Ask),
     /// The complete answer to this shard's query.
     Answer(Ask, Arc<Gathered>),
@@ -193,7 +193,7 @@ pub enum Standing {
     Observing,
 }
 
-/// A shard's part of an answer, opaque to the replica.
+/// One shard's contribution to the answer to a query. The replica passes it on without inspecting it.
 #[derive(Clone)]
 pub struct Part(pub Arc<dyn Any + Send + Sync>);
 
@@ -203,12 +203,12 @@ impl fmt::Debug for Part {
     }
 }
 
-/// A whole answer.
+/// The complete answer to a query, collected from the replica and all shards.
 #[derive(Clone, Debug)]
 pub struct Gathered {
-    /// The replica's part.
+    /// The statistics that the replica itself contributes to the answer.
     pub replica: ReplicaReport,
-    /// Every shard's part, in no particular order.
+    /// The data that each shard contributed to the answer, in no particular order.
     pub parts: Vec<Part>,
 }
 
@@ -223,29 +223,31 @@ pub struct ReplicaReport {
     pub expired_count: u64,
     /// Writes applied and not yet durable.
     pub outstanding: u64,
-    /// Sizes of the last, smallest and largest transaction in bytes. All zero until this server creates a transaction,
-    /// standalone or as leader.
+    /// Sizes of the last, smallest and largest transaction in bytes. All are zero until this server creates a
+    /// transaction, which only a standalone server or a leader does.
     pub proposal_size: [u64; 3],
     /// Transactions since the server started.
     pub txn_count: u64,
-    /// Log batches since the server started.
+    /// The number of batches written to the log since the server started.
     pub batch_count: u64,
     /// Snapshots written since the server started.
     pub snapshot_count: u64,
-    /// How long requests waited for their batch, and batches for a quorum, since the server started or `srst`.
+    /// How long requests waited for their batch, and how long batches waited for a quorum. Covers the time since the
+    /// server started or since the last `srst`.
     pub stages: Stages,
-    /// How long transactions took to reach each milestone (for example, their commit), since the server started or
-    /// `srst`.
+    /// How long transactions took to reach each milestone, such as their commit. Covers the time since the server
+    /// started or since the last `srst`.
     pub milestones: Milestones,
-    /// Queue lengths since the server started or `srst`.
+    /// Statistics of queue lengths since the server started or since the last `srst` command.
     pub queues: QueueReport,
-    /// Requests that a hard quota rejected since the server started or `srst`.
+    /// The number of requests that exceeded a hard quota and were rejected, since the server started or since the last
+    /// `srst`.
     pub quota_errors: Namespaces<u64>,
     /// Sessions that have ended since the server started. Only sessions that were owned by a connection are counted.
     pub ended_count: u64,
     /// Reconfigurations that this server committed in its last term as leader.
     pub reconfigurations: u64,
-    /// Digest samples, oldest first: zxid and tree digest.
+    /// Samples of the tree digest, oldest first. Each has the zxid at which it was taken.
     pub digests: Vec<(Zxid, u64)>,
     /// The ensemble status, or `None` on a standalone server.
     pub ensemble: Option<EnsembleReport>,
@@ -256,9 +258,9 @@ pub struct ReplicaReport {
 pub struct Condition {
     /// The ensemble status, or `None` on a standalone server.
     pub ensemble: Option<EnsembleReport>,
-    /// On a leader: the voters that have synchronized, including itself.
+    /// On a leader: the number of synchronized voters, including the leader.
     pub synced_voters: Option<u64>,
-    /// Whether this member refuses to join its ensemble because the leader lacks its data.
+    /// Whether this member refuses to join its ensemble because the leader lacks this member's data.
     pub has_refused: bool,
     /// Whether the log cannot grow.
     pub is_disk_full: bool,
@@ -273,20 +275,20 @@ impl Condition {
     }
 }
 
-/// The lengths of the replica's queues.
+/// Statistics on the replica's batches, forwarded requests and learner synchronizations.
 #[derive(Clone, Debug, Default)]
 pub struct QueueReport {
-    /// Transactions in each batch that this server created.
+    /// The number of transactions per batch, for the batches that this server created.
     pub batched: Distribution,
-    /// Changes of znodes in those batches.
+    /// The number of znode changes in the batches that this server created.
     pub changes: u64,
     /// How many znode changes in this server's batches are not committed yet.
     pub changes_in_flight: u64,
-    /// Requests that a learner took from its shards in each turn.
+    /// On a learner: the number of client requests that it forwarded to the leader in each turn.
     pub forwarded: Distribution,
     /// The number of DIFF or TRUNC synchronizations in progress, sampled whenever one starts or ends.
     pub diffs: Distribution,
-    /// Like `diffs`, for SNAP.
+    /// The number of SNAP synchronizations in progress, sampled like `diffs`.
     pub snapshots: Distribution,
 }
 
@@ -294,11 +296,11 @@ pub struct QueueReport {
 /// totals before and after an event loop turn, to find out what took the time.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WorkDone {
-    /// [`ReplicaReport::txn_count`].
+    /// Transactions since the server started ([`ReplicaReport::txn_count`]).
     pub transactions: u64,
-    /// [`ReplicaReport::ended_count`].
+    /// The number of sessions that have ended, as in [`ReplicaReport::ended_count`].
     pub ended_sessions: u64,
-    /// [`EnsembleReport::commits`].
+    /// The number of transactions committed under the current leader ([`EnsembleReport::commits`]).
     pub commits: u64,
 }
 
@@ -307,7 +309,7 @@ pub struct WorkDone {
 pub struct EnsembleReport {
     /// This server's role.
     pub standing: Standing,
-    /// Members that vote.
+    /// The number of members that vote.
     pub voters: u64,
     /// The leader, if known.
     pub leader: Option<ServerId>,
@@ -325,22 +327,22 @@ pub struct EnsembleReport {
     pub contacts: Vec<ServerId>,
     /// The leader's learners.
     pub learners: Vec<LearnerReport>,
-    /// `sync` requests that wait.
+    /// On a learner: the number of `sync` requests that wait for the leader's answer.
     pub pending_syncs: u64,
     /// Transactions after which this server's digest differed from the leader's.
     pub digest_mismatches: u64,
-    /// Work done for learners since the server started.
+    /// The synchronizations and session revalidations that this server has performed for learners since it started.
     pub syncs: SyncCounts,
 }
 
 /// Counts of a leader's synchronizations and session revalidations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SyncCounts {
-    /// Synchronizations by DIFF or TRUNC.
+    /// The number of learner synchronizations that used DIFF or TRUNC.
     pub diffs: u64,
-    /// Synchronizations by SNAP.
+    /// The number of synchronizations that sent a snapshot (SNAP).
     pub snapshots: u64,
-    /// Sessions that learners asked about.
+    /// Requests from learners to check whether a session is still valid.
     pub revalidations: u64,
 }
 
@@ -355,11 +357,11 @@ pub struct LearnerReport {
     pub is_synced: bool,
     /// The last transaction that it has acknowledged.
     pub acked: Zxid,
-    /// Number of proposals that it has not acknowledged.
+    /// The number of proposals that the learner has not acknowledged.
     pub lag: u64,
     /// Number of requests that it has forwarded.
     pub requests: u64,
-    /// Its connection, unless that is closing.
+    /// The learner's connection, or `None` if it is closing.
     pub link: Option<LinkReport>,
 }
 
@@ -374,9 +376,9 @@ pub struct LinkReport {
     pub opened: WallTime,
     /// Packets from the learner.
     pub received: u64,
-    /// Packets to the learner.
+    /// The number of packets sent to the learner.
     pub sent: u64,
-    /// The highest zxid in a packet to the learner.
+    /// Entries in the send queue. The replica cannot see that queue, so the server's I/O code fills in this field.
     pub last_sent: Zxid,
     /// Entries in the send queue. The replica does not see that queue, so the I/O code that runs it fills this in.
     pub queued: u64,
@@ -389,8 +391,8 @@ pub struct LinkReport {
 pub struct SessionReport {
     /// The session id.
     pub session: SessionId,
-    /// Its timeout in milliseconds.
+    /// The session's timeout in milliseconds.
     pub timeout_ms: i32,
-    /// Milliseconds until the session expires unless it is touched.
+    /// Milliseconds until the session expires if its client stays idle.
     pub expires_in_ms: u64,
 }

@@ -1,5 +1,5 @@
-//! The whole node as one state machine. It takes events and the time, and returns actions. It uses no clock, socket,
-//! disk or thread. The server runs it on one executor, and the simulator runs the same code from a seed.
+//! The whole server as one state machine. It takes events and the time, and returns actions. It uses no clock, socket,
+//! disk or thread. The `server` module runs it on one executor, and the simulator runs the same code from a seed.
 //!
 //! ```text
 //!  shards ──ShardBatch──▶ ┌─────────── Replica ───────────┐ ──Command──▶ log core

@@ -27,7 +27,7 @@ pub struct Replica {
     queries: Queries,
 }
 
-/// Fixed at startup.
+/// Whether the server is standalone or an ensemble member. This cannot change after startup.
 enum Mode {
     Standalone(Box<Standalone>),
     Member(Box<Member>),
@@ -153,7 +153,7 @@ impl Replica {
         }
     }
 
-    /// The next thing to do.
+    /// Takes the next action for the caller to perform, if there is one.
     pub fn poll_action(&mut self) -> Option<Action> {
         self.core.poll_action()
     }
@@ -180,12 +180,13 @@ impl Replica {
             }
     }
 
-    /// Records the size of the last snapshot in bytes. The log may grow in proportion to it before the next snapshot.
+    /// Records the size of the last snapshot in bytes. The larger it is, the more the log may grow before the next
+    /// snapshot.
     pub fn note_snapshot_len(&mut self, len: u64) {
         self.core.snapshots_mut().note_len(len);
     }
 
-    /// Whether enough was logged that [`Self::measured_memory`] should be called before the next tick.
+    /// Whether so much was written to the log that [`Self::measured_memory`] should be called before the next tick.
     pub fn wants_memory_measured(&self) -> bool {
         self.memory.is_due(&self.core)
     }
@@ -199,7 +200,7 @@ impl Replica {
         }
     }
 
-    /// The running totals, cheap enough to read in every turn.
+    /// Running totals of the replica's work. They are cheap enough to read in every turn.
     pub fn work_done(&self) -> WorkDone {
         self.core.meter().work_done(self.member().map_or(0, Member::commits))
     }
@@ -239,7 +240,8 @@ impl Replica {
         self.member().map_or(LearnerRank::Stranger, |member| member.learner_rank(link))
     }
 
-    /// Whether this member may not vote until it has received a leader's history.
+    /// Whether this member is in doubt: it may have lost acknowledged writes. It must not vote until it has received a
+    /// leader's history.
     pub fn is_in_doubt(&self) -> bool {
         self.member().is_some_and(|member| member.is_in_doubt(&self.core))
     }

@@ -5,17 +5,18 @@ use std::collections::VecDeque;
 use super::core::Core;
 use super::message::{Ask, Part, Question, ReplicaReport, SessionReport, ToShard};
 
-/// Maximum pending queries. Above it the oldest is dropped, and its connection times out.
+/// The maximum number of queries that may wait for the shards. Beyond it, the oldest query is dropped, and its
+/// connection times out.
 const PENDING_MAX: usize = 4096;
 
-/// The queries that wait for the shards, each with the parts received so far.
+/// The queries that still wait for answers from the shards. Each is stored with the answers that have arrived so far.
 #[derive(Default)]
 pub(super) struct Queries {
     pending: VecDeque<(Ask, Vec<Part>)>,
 }
 
 impl Queries {
-    /// Asks every shard for its part.
+    /// Starts a query by asking every shard for its data.
     pub(super) fn start(&mut self, core: &mut Core, ask: Ask) {
         if self.pending.len() == PENDING_MAX {
             self.pending.pop_front();
@@ -24,7 +25,8 @@ impl Queries {
         core.tell_shards(&ToShard::Tell(ask));
     }
 
-    /// Adds a shard's part. Returns all parts if this was the last of `shards`.
+    /// Adds one shard's answer to the query `ask`. Returns all answers once every shard has answered. `shards` is the
+    /// number of shards.
     pub(super) fn add_part(&mut self, ask: Ask, part: Part, shards: usize) -> Option<Vec<Part>> {
         let index = self.pending.iter().position(|(pending, _)| *pending == ask)?;
         let (_, parts) = &mut self.pending[index];
@@ -42,7 +44,7 @@ pub(super) fn reset(core: &mut Core) {
     core.pipeline_mut().reset_quota_errors();
 }
 
-/// The replica's part of an answer, without the ensemble status.
+/// Collects the replica's data for answering `question`. The ensemble status is not included.
 pub(super) fn report(core: &Core, question: Question) -> ReplicaReport {
     let (pipeline, now) = (core.pipeline(), core.now().instant);
     let mut report = core.meter().report();

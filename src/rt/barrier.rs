@@ -34,7 +34,7 @@ const NUMBER_AT: u32 = 0;
 const ARCHITECTURE_AT: u32 = 4;
 const COMMAND_AT: u32 = 16;
 
-/// Disables the barrier for this thread and the threads that it starts.
+/// Disables glommio's memory barrier for this thread and the threads that it starts.
 ///
 /// # Errors
 /// If a container or an old kernel forbids seccomp filters. The barrier then stays active, which costs time but is
@@ -49,7 +49,7 @@ pub(super) fn spare_others() -> io::Result<()> {
 /// first argument equals `command`.
 ///
 /// # Errors
-/// As [`spare_others`].
+/// Fails if a container or an old kernel forbids seccomp filters, like [`spare_others`].
 pub(super) fn answer_for_kernel(call: libc::c_long, command: Option<u32>, errno: i32) -> io::Result<()> {
     let instruction =
         |code: u32, otherwise, value| libc::sock_filter { code: code as u16, jt: 0, jf: otherwise, k: value };

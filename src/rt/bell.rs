@@ -92,7 +92,7 @@ impl Bell {
         self.armed.load(Ordering::SeqCst)
     }
 
-    /// The owner calls this after waking up.
+    /// Records that the bell's owner is no longer asleep. The owner calls this after waking up.
     pub(crate) fn disarm(&self) {
         self.armed.store(false, Ordering::SeqCst);
     }
@@ -118,9 +118,9 @@ impl Bell {
         unsafe { libc::read(self.event_fd(), count.as_mut_ptr().cast(), count.len()) };
     }
 
-    /// Writes to the wake-up descriptor. A failed write is ignored, because it has only two possible causes. Either the
-    /// buffer is full, so the descriptor is already readable and will wake the owner. Or the owner has exited, so there
-    /// is no thread to wake.
+    /// Writes to the wake-up descriptor. A write can fail for only two reasons, and both are harmless. If the buffer is
+    /// full, the descriptor is already readable and will wake the owner. If the owner has exited, there is no thread to
+    /// wake.
     fn press(&self) {
         match &self.button {
             Button::Socket(socket) => {

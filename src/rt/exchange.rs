@@ -6,8 +6,8 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-/// Swaps `new` and `old`, so that both paths exist at all times. If the file system cannot swap atomically, `old` is
-/// briefly missing.
+/// Swaps the paths `new` and `old`, atomically if the file system supports it. Otherwise it uses three renames, and
+/// `old` is briefly missing.
 ///
 /// # Errors
 /// If a rename fails.

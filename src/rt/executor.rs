@@ -68,7 +68,7 @@ pub struct Options {
     /// The time slice that the executor's thread requests from the kernel's scheduler ([`limits::take_short_turns`]).
     /// On a contended core, a thread with a shorter slice runs sooner after a wake-up.
     pub turn: Duration,
-    /// Raised if the executor ends by a panic.
+    /// A callback that runs if the executor's thread panics.
     pub alarm: Option<Alarm>,
     /// Whether the executor is reused. If set, the executor and its thread stay idle in a pool after
     /// [`JoinHandle::join`], until the next [`spawn`] with the same name and settings. The pool never holds more
@@ -163,7 +163,7 @@ pub enum StartError {
     LockedMemory {
         /// Name of the executor.
         name: String,
-        /// RLIMIT_MEMLOCK.
+        /// The limit on locked memory, in bytes (`RLIMIT_MEMLOCK`).
         limit: u64,
     },
     /// Any other failure, such as running out of threads or file descriptors.
@@ -210,8 +210,9 @@ impl JoinHandle {
     }
 }
 
-/// Runs the future that `make` returns on a dedicated executor. The thread is called `name`, and is pinned to `core` if
-/// given. Returns once the executor has created its rings and completed its first sleep, just before `make` is called.
+/// Runs the future that `make` returns on a dedicated executor. The executor's thread is named `name`, and is pinned to
+/// `core` if one is given. This function blocks until the executor has created its rings and has slept once, because
+/// the first sleep stalls for tens of milliseconds.
 ///
 /// When the future is done, all tasks of the executor are cancelled and dropped. The thread then ends, unless the
 /// executor is pooled.
@@ -306,7 +307,8 @@ fn work(
     started: &flume::Sender<Result<(), StartError>>,
     finished: &flume::Sender<()>,
 ) {
-    // Keep the guard and the channels outside the future below: if any task panics, that future is never dropped.
+    // Keep the guard and the channels outside the `async` block below. If any task panics, that block is leaked, so the
+    // destructors of its values never run.
     let guard = PanicGuard::default();
     // If the seccomp filter cannot be installed, the executor still works correctly, but is slower.
     if let Err(error) = barrier::spare_others() {
@@ -339,7 +341,7 @@ fn work(
     });
 }
 
-/// Runs the future that `make` returns, and leaves no task on the executor.
+/// Runs the future that `make` returns, then drops all tasks that remain on the executor.
 async fn run_job<F: Future<Output = ()>>(bell: Arc<Bell>, ear: Socket, make: impl FnOnce() -> F) {
     let hear = spawn_raw(answer_bell(Local::install(bell), adopt(ear)));
     make().await;
@@ -376,7 +378,8 @@ fn build(settings: &Settings) -> Result<glommio::LocalExecutor, StartError> {
         (error, Some(core)) if is_einval(&error) => {
             StartError::Core { name: name.to_owned(), core, message: error.to_string() }
         }
-        // ENOMEM may mean too little locked memory. Some kernels charge all rings of the same user to that limit.
+        // ENOMEM may mean that the locked-memory limit is too low. Some kernels count all io_uring instances of a user
+        // against that limit.
         (glommio::GlommioError::IoError(source), _)
             if matches!(source.raw_os_error(), Some(libc::ENOMEM | libc::EMFILE)) =>
         {
@@ -423,8 +426,8 @@ pub async fn sleep(duration: Duration) {
 }
 
 /// Lets all other ready tasks run, and lets glommio poll its io_urings for I/O. This takes a few microseconds. glommio
-/// polls only when no task is ready, so the calling task has to be really suspended. To achieve that, this function
-/// signals the executor's own wake-up mechanism (`bell.rs`) and waits until the wake-up arrives through the ring.
+/// polls only when no task is ready, so the calling task must not be ready either. This function therefore signals the
+/// executor's own wake-up mechanism (`bell.rs`) and waits until the wake-up arrives through the ring.
 pub async fn yield_now() {
     let local = Local::current();
     let turn = local.turn.get();
@@ -445,7 +448,8 @@ pub async fn yield_now() {
 #[derive(Debug, Default)]
 pub struct Shift {
     worked: Duration,
-    /// The value of [`Local::looks`] when the measurement began.
+    /// The value of [`Local::looks`] when the measurement began. If that counter has changed, glommio has polled its
+    /// rings since then, and `worked` restarts at zero.
     looks: u64,
 }
 
@@ -501,7 +505,7 @@ fn spawn_raw(future: impl Future<Output = ()> + 'static) -> glommio::Task<()> {
     glommio::spawn_local_into(future, queue).unwrap_or_else(|error| panic!("the current queue is gone: {error}"))
 }
 
-/// The bell slot that wakes tasks waiting for space in a full inbox.
+/// The slot of the executor's `Bell` that wakes tasks waiting for space in a full inbox.
 const ROOM_SLOT: u32 = 0;
 /// The bell slot that wakes tasks that have yielded.
 const YIELD_SLOT: u32 = 1;
@@ -520,10 +524,10 @@ pub(crate) struct Local {
     slots: RefCell<Slots>,
     room: RefCell<Vec<Waker>>,
     yielding: RefCell<Vec<Waker>>,
-    /// Counts the wake-ups of [`YIELD_SLOT`]. A task that has yielded resumes when this count changes.
+    /// Counts how often [`YIELD_SLOT`] has been signaled. A task that has yielded resumes when this count changes.
     turn: Cell<u64>,
-    /// Counts how often the executor waited for its bell and was then woken through the ring. A change in this count
-    /// shows that glommio has polled the rings.
+    /// Counts how often the executor waited for its wake-up socket (`bell`) and was then woken through an io_uring. A
+    /// change in this count shows that glommio has polled its io_urings.
     looks: Cell<u64>,
     tasks: RefCell<BTreeMap<u64, glommio::Task<()>>>,
     next_task: Cell<u64>,
@@ -575,7 +579,7 @@ impl Local {
     /// Reserves a slot of the bell for one inbox.
     ///
     /// # Panics
-    /// If all slots are taken. An executor has only a few inboxes, so this is not expected.
+    /// If all slots are taken. That should not happen, because an executor has only a few inboxes.
     pub(crate) fn take_slot(&self) -> u32 {
         let mut slots = self.slots.borrow_mut();
         let slot = slots.taken.trailing_ones();

@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use crate::storage::disk::{Completion, Disk, DiskError, FileEntry, FileId, NameOperation, Operation, Took};
 
-/// The fault to inject: "write:100" (EIO), "sync:3", "full:50" (no space), "hang:500".
+/// The fault to inject, parsed from `KIND:N`. For example, `write:100` makes writes fail with EIO, starting with the
+/// 100th. Other examples are `sync:3`, `full:50` (disk full) and `hang:500`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// Which operation, and how it fails.
+    /// The type of operation that fails, and how it fails.
     pub kind: FaultKind,
     /// The first operation that fails, counted from 1. All later ones fail too, but a hang happens only once.
     pub from: u64,

@@ -1,4 +1,4 @@
-//! Blocking access to files outside the log thread's folder. Never call it on an executor.
+//! Blocking access to files outside the log thread's folder. Never call these functions on an executor.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;

@@ -27,7 +27,8 @@ use thiserror::Error;
 use crate::rt::bell::Bell;
 use crate::rt::executor::{Local, ring_for_room};
 
-/// All senders are gone, or one has closed the inbox, and the queue is empty.
+/// The error for an inbox that is closed and empty. An inbox closes when all senders are dropped, or when a sender
+/// closes it.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 #[error("the inbox is closed")]
 pub struct Closed;
@@ -78,7 +79,7 @@ struct Shared {
     /// attempt finds space, or the receiver sees the flag when it frees space.
     room_wanted: AtomicBool,
     room: Mutex<Vec<Arc<Bell>>>,
-    /// The inbox accepts no more messages.
+    /// Whether the inbox has stopped accepting messages.
     closed: AtomicBool,
 }
 
@@ -200,8 +201,8 @@ impl<T: Send> Sender<T> {
         Err(SendError(message))
     }
 
-    /// Closes the inbox for all senders. Blocked senders get their messages back. The receiver sees the close after the
-    /// messages already sent.
+    /// Closes the inbox for all senders. Blocked senders get their messages back. The receiver first gets the messages
+    /// that were already sent, and then sees that the inbox is closed.
     pub fn close(&self) {
         self.shared.closed.store(true, Ordering::SeqCst);
         self.shared.wake_senders();
@@ -267,7 +268,7 @@ pub struct Receiver<T> {
 }
 
 impl<T: Send> Receiver<T> {
-    /// Waits for at least one message, then takes up to `max`. Returns their number.
+    /// Waits for at least one message, then moves up to `max` messages to `out`. Returns the number of messages moved.
     ///
     /// Safe to cancel: messages are taken only in the step that returns them.
     pub async fn recv_many(&mut self, out: &mut Vec<T>, max: usize) -> Result<usize, Closed> {
@@ -312,10 +313,11 @@ impl<T: Send> Receiver<T> {
         Ok(out.pop())
     }
 
-    /// [`Receiver::recv_many`] for a plain thread. Sleeps at most `limit` and returns 0 on a timeout.
+    /// The blocking form of [`Receiver::recv_many`], for a thread without an executor. Sleeps for at most `limit` and
+    /// returns 0 on a timeout.
     ///
     /// # Panics
-    /// If called on a different thread than before.
+    /// If a different thread has waited on this inbox before.
     pub fn recv_many_blocking(
         &mut self,
         out: &mut Vec<T>,
@@ -363,7 +365,7 @@ impl<T: Send> Receiver<T> {
         self.queue().len()
     }
 
-    /// Whether no message is in the queue.
+    /// Whether the queue is empty.
     pub fn is_empty(&self) -> bool {
         self.queue().is_empty()
     }
@@ -384,8 +386,8 @@ impl<T: Send> Receiver<T> {
                 return Err(Closed);
             }
             if is_over {
-                // This call returns the last messages, so wake the receiver to call again and get `Closed`. It could
-                // otherwise sleep forever, because a close sends no wake-up unless `waiting` is set.
+                // This call returns the last messages. Wake the receiver, so that it calls again and gets `Closed`.
+                // Otherwise it could sleep forever, because closing the inbox wakes it only if `waiting` is set.
                 self.shared.wake_receiver();
             }
             break;
@@ -423,8 +425,8 @@ impl<T> Drop for Receiver<T> {
         // Drop the queue first, so that senders woken here find it disconnected.
         drop(self.queue.take());
         self.shared.wake_senders();
-        // Free the bell slot only if this thread runs the executor that owns it. If the receiver is dropped elsewhere,
-        // that executor is stopping or abandoned, so its slots are no longer needed.
+        // Free the receiver's wake-up slot only if this thread runs the executor that owns the slot. If the receiver is
+        // dropped elsewhere, that executor is stopping or abandoned, so its slots are no longer needed.
         if let (Some(Owner::Slot { bell, slot }), Some(local), Some(_)) =
             (self.shared.owner.get(), Local::try_current(), self.slot)
             && Arc::ptr_eq(bell, local.bell())
@@ -434,7 +436,7 @@ impl<T> Drop for Receiver<T> {
     }
 }
 
-/// The bell of a thread that sleeps in its own io_uring uses only this slot.
+/// The only wake-up slot that is used when the receiver is a thread that sleeps in its own io_uring.
 const DOORBELL_SLOT: u32 = 0;
 
 /// A handle that wakes a thread sleeping in its io_uring ([`Receiver::attach_doorbell`]). It can be cloned and used

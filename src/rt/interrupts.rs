@@ -48,8 +48,8 @@ impl Places<'_> {
     }
 }
 
-/// Finds the disk that has the hardware queues for a block device. Goes from a partition to its disk, and from a
-/// virtual device to its underlying device. `None` if there are several underlying devices.
+/// Finds the disk whose hardware queues serve a block device. The search goes from a partition to its disk, and from a
+/// virtual device to its underlying device. Returns `None` if there are several underlying devices.
 fn with_queues(mut device: PathBuf) -> Option<PathBuf> {
     for _ in 0..DEPTH_MAX {
         if device.join("mq").is_dir() {

@@ -13,12 +13,12 @@ pub struct Limit {
     pub hard: u64,
 }
 
-/// Raises the soft limit of open files to the hard limit, and returns the result.
+/// Raises the soft limit of open files to the hard limit, and returns the resulting limits.
 pub fn raise_open_files() -> io::Result<Limit> {
     let limit = get(libc::RLIMIT_NOFILE)?;
     if limit.soft < limit.hard {
         let raised = libc::rlimit { rlim_cur: limit.hard, rlim_max: limit.hard };
-        // SAFETY: a valid struct, only read.
+        // SAFETY: `raised` is a valid struct, and the call only reads it.
         if unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const raised) } != 0 {
             return Err(io::Error::last_os_error());
         }
@@ -37,19 +37,19 @@ pub fn locked_memory() -> io::Result<Limit> {
     get(libc::RLIMIT_MEMLOCK)
 }
 
-/// Bytes of address space (`ulimit -v`).
+/// The process's limit on address space, in bytes (`ulimit -v`).
 pub fn address_space() -> io::Result<Limit> {
     get(libc::RLIMIT_AS)
 }
 
-/// Bytes of heap and stacks (`ulimit -d`).
+/// Returns the limit on the size of the heap and the stacks, in bytes (`ulimit -d`).
 pub fn data() -> io::Result<Limit> {
     get(libc::RLIMIT_DATA)
 }
 
 fn get(resource: libc::__rlimit_resource_t) -> io::Result<Limit> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: a valid struct to write to.
+    // SAFETY: the pointer refers to `limit`, a valid struct that the call may write to.
     if unsafe { libc::getrlimit(resource, &raw mut limit) } != 0 {
         return Err(io::Error::last_os_error());
     }
@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn short_time_slices_leave_policy_and_niceness_unchanged() {
         let of_this_thread = || {
-            // SAFETY: as in `take_short_turns`.
+            // SAFETY: an all-zero sched_attr is valid, and the call writes at most its size.
             unsafe {
                 let mut attributes: libc::sched_attr = std::mem::zeroed();
                 let size = size_of::<libc::sched_attr>() as u32;
@@ -180,7 +180,7 @@ mod tests {
             take_short_turns(TURN_MIN);
             let (policy_after, nice_after, slice) = of_this_thread();
             assert_eq!((policy_after, nice_after), (policy, nice));
-            // If the kernel reports a slice, it must be the requested one.
+            // A value of 0 means that the kernel reports no time slice. Otherwise the slice must be the requested one.
             assert!(before == 0 || slice == TURN_MIN.as_nanos() as u64, "{before} became {slice}");
         })
         .join()

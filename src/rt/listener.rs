@@ -23,7 +23,7 @@ pub enum BindError {
     /// The address is already in use.
     #[error("{addr}: address already in use; another server, or a second copy of this one, listens there")]
     InUse {
-        /// The address asked for.
+        /// The requested address.
         addr: SocketAddr,
     },
     /// Permission denied, for example for a port below 1024.
@@ -41,7 +41,7 @@ pub enum BindError {
     /// The host name does not resolve.
     #[error("{name}: cannot listen: {source}")]
     Name {
-        /// The name and port asked for.
+        /// The host name and port that the server tried to listen on.
         name: String,
         /// The system's error.
         source: io::Error,

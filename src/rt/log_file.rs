@@ -12,9 +12,9 @@ const MODE: u32 = 0o640;
 /// When a file is rotated, and how many old files stay.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Rotation {
-    /// A write that would exceed this size starts a new file.
+    /// Maximum file size in bytes. A write that would exceed it starts a new file.
     pub bytes_max: u64,
-    /// The number of old files, at least 1. The newest has the suffix `.1`.
+    /// The number of rotated files to keep, at least 1. The newest has the suffix `.1`.
     pub backups: u32,
 }
 
@@ -74,10 +74,9 @@ impl LogFile {
         Ok(metadata.len())
     }
 
-    /// Renames the file to the first backup (`.1`). Before that, `.1` becomes `.2`, `.2` becomes `.3`, and so on, which
-    /// overwrites the oldest backup if all numbers are in use. This shifting stops at the first unused number. That
-    /// matters if a rotation fails halfway: it leaves a gap in the numbers, so the retry fills the gap instead of
-    /// overwriting another backup.
+    /// Renames the file to the first backup (`.1`). Before that, `.1` becomes `.2`, `.2` becomes `.3`, and so on, up to
+    /// the first unused number. If all numbers are in use, the oldest backup is overwritten. A rotation that fails
+    /// halfway leaves an unused number, so the retry fills that gap and does not overwrite another backup.
     fn rotate(&self, backups: u32) -> io::Result<()> {
         let backup = |number: u32| self.path.with_added_extension(number.to_string());
         let last = (1..backups).find(|number| !backup(*number).exists()).unwrap_or(backups);

@@ -26,13 +26,13 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// Bytes that are left.
+    /// The number of bytes that can still be used before the limit is reached.
     pub fn left(&self) -> u64 {
         self.most.saturating_sub(self.used)
     }
 }
 
-/// The limits of this process.
+/// The memory limits of this process.
 #[derive(Clone, Debug)]
 pub struct Memory {
     /// The machine's memory in bytes, or a control group's limit if that is lower. The limit may come from an ancestor
@@ -59,8 +59,8 @@ impl Memory {
         Some(Self { machine, groups, address_space, data })
     }
 
-    /// Returns the usage and the limit for whichever kind of memory has the fewest bytes left: resident memory, address
-    /// space, or heap and stacks. Reads a few small files.
+    /// Returns the usage and the limit of the kind of memory that has the fewest bytes left. The three kinds are
+    /// resident memory, address space, and heap plus stacks. Each call reads a few small files.
     pub fn usage(&self) -> Option<Usage> {
         let [all, resident, shared, _, _, data] = sizes()?;
         let group = self.groups.iter().filter_map(|file| read_limit(file)).min().unwrap_or(u64::MAX);
@@ -94,7 +94,7 @@ pub fn virtual_and_resident() -> Option<(u64, u64)> {
 fn sizes() -> Option<[u64; 6]> {
     let text = fs::read_to_string("/proc/self/statm").ok()?;
     let mut pages = text.split_whitespace().map(|pages| pages.parse::<u64>().ok());
-    // SAFETY: it takes no pointers.
+    // SAFETY: `sysconf` takes no pointers.
     let page_len = u64::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).ok()?;
     let mut sizes = [0; 6];
     for size in &mut sizes {

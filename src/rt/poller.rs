@@ -14,7 +14,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 /// Maximum events per call. The next call returns the rest.
 const EVENTS_MAX: usize = 1024;
 
-/// A set of watched sockets. Closing a socket removes it.
+/// A set of sockets that epoll monitors. Closing a socket removes it from the set.
 #[derive(Debug)]
 pub struct Poller {
     epoll: OwnedFd,
@@ -111,8 +111,8 @@ pub fn wake_sharply() {
 /// Starts a non-blocking connect. The socket becomes writable when the attempt ends, and `take_error` reports a
 /// failure.
 ///
-/// Closing the socket sends a TCP reset, which frees its port at once. With a normal close, thousands of connections
-/// per minute would leave their ports in TIME_WAIT.
+/// The socket is set to send a TCP reset when it is closed, which frees its port at once. With a normal close,
+/// thousands of connections per minute would leave their ports in TIME_WAIT.
 pub fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     let kind = Type::STREAM.nonblocking().cloexec();
     let socket = Socket::new(Domain::for_address(address), kind, Some(Protocol::TCP))?;

@@ -35,8 +35,8 @@ pub fn cpu_time() -> Duration {
     Duration::new(u64::try_from(time.tv_sec).unwrap_or(0), u32::try_from(time.tv_nsec).unwrap_or(0))
 }
 
-/// Returns freed memory to the system; glibc keeps megabytes after heavy load. Takes about a millisecond and may block
-/// other threads' allocations, so call it when idle.
+/// Returns freed memory to the operating system. Without this call, glibc keeps megabytes of it after heavy load. The
+/// call takes about a millisecond and may block other threads' allocations, so make it only when idle.
 pub fn give_back_memory() {
     #[cfg(target_env = "gnu")]
     // SAFETY: the call takes no pointers and does its own locking.
@@ -110,7 +110,7 @@ pub fn user() -> (Option<String>, Option<String>, Option<String>) {
     (env::var("USER").or_else(|_| env::var("LOGNAME")).ok().or_else(user_name), env::var("HOME").ok(), folder)
 }
 
-/// The user's name from /etc/passwd, used if the environment has none.
+/// The user's name from /etc/passwd. This is the fallback if neither `USER` nor `LOGNAME` is set.
 fn user_name() -> Option<String> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
     let own = status.lines().find_map(|line| line.strip_prefix("Uid:"))?.split_whitespace().next()?;

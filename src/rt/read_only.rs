@@ -1,4 +1,5 @@
-//! Read-only access to the data folder of a running server, without locks. The newest writes may look torn.
+//! Read-only access to the data folder of a running server, without locks. A write that is still in progress may look
+//! like a torn write.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,7 +16,7 @@ pub struct ReadOnlyFolder {
 }
 
 impl ReadOnlyFolder {
-    /// A folder of log segments or snapshots.
+    /// Gives read-only access to `folder`, which holds log segments or snapshots.
     pub fn new(folder: &Path) -> Self {
         Self { folder: folder.to_owned(), may_be_missing: false, open: Vec::new() }
     }

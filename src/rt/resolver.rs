@@ -16,7 +16,7 @@ use crate::rt::executor::spawn_local;
 use crate::rt::inbox::{self, Receiver, Sender};
 use crate::rt::limits;
 
-/// Maximum number of concurrent lookups. Further ones fail.
+/// Maximum number of concurrent lookups. A lookup beyond this limit fails.
 pub const LOOKUPS_MAX: usize = 64;
 
 /// The result of a lookup. All addresses have port 0. The error is a kind and a message, because `io::Error` cannot be

@@ -86,10 +86,11 @@ const PROBE_FILE: &str = ".zoo-server.probe";
 /// Size of the ring: enough for all in-flight operations and the doorbell, with a margin.
 const ENTRIES: u32 = 64;
 const _: () = assert!(ENTRIES as usize > UNDER_WAY_MAX);
-/// The `user_data` value that identifies the doorbell's poll in the ring. For a disk operation, `user_data` is the
+/// The `user_data` value of the ring entry that polls the doorbell's eventfd. For a disk operation, `user_data` is the
 /// operation's index in `under_way`.
 const BELL_DATA: u64 = u64::MAX;
-/// The longest durable write that may bypass the ring. See the module documentation.
+/// The maximum length in bytes of a durable write that may use a blocking system call instead of the ring. The module
+/// documentation gives the reason.
 const CALL_LEN_MAX: usize = 128 << 10;
 /// The maximum number of bytes per read call.
 const READ_LEN: usize = 1 << 20;
@@ -110,9 +111,9 @@ pub struct Ring {
     /// Operations that completed synchronously and have not been collected.
     finished: Vec<Completion>,
     bell: Arc<Bell>,
-    /// Whether the ring polls the bell's eventfd.
+    /// Whether a poll of the bell's eventfd has been queued and has not completed yet.
     bell_polled: bool,
-    /// Aligned buffer for reads that O_DIRECT would reject.
+    /// An aligned buffer for unaligned reads, which O_DIRECT would otherwise reject.
     scratch: BlockBuf,
 }
 
@@ -134,10 +135,10 @@ enum What {
     File(FileId, Kind),
     Remove {
         name: String,
-        /// Keeps the path alive for the kernel.
+        /// Keeps the path allocated while the kernel may still read it.
         _path: CString,
     },
-    /// A directory sync, with the index into `folders`.
+    /// A directory sync. The value is the directory's index in `folders`.
     SyncNames(usize),
 }
 
@@ -145,9 +146,9 @@ enum Kind {
     Write {
         offset: u64,
         block: BlockBuf,
-        /// The caller requested a durable write.
+        /// Whether the caller requested a durable write.
         durable: bool,
-        /// The write needs a separate sync when it completes.
+        /// Whether the write must be followed by a separate sync.
         sync: bool,
     },
     Sync,
@@ -206,9 +207,9 @@ impl Ring {
         Ok(this)
     }
 
-    /// Fails if a log file is in the snapshot folder, or the reverse. Does nothing if the log and the snapshots share
-    /// one folder. Recovery would not find a misplaced file. If that file stores the epochs, the server would forget
-    /// which epoch it has accepted, and could accept a second leader for the same epoch.
+    /// Fails if a log file is in the snapshot folder, or the reverse, because recovery would not find a misplaced file.
+    /// If that file stores the epochs, the server would forget which epoch it has accepted, and could accept a second
+    /// leader for the same epoch. Does nothing if the log and the snapshots share one folder.
     fn check_names(&self, folder: usize) -> Result<(), OpenError> {
         let [log, snapshots] = &self.folders[..] else { return Ok(()) };
         let (here, there) = if folder == 0 { (log, snapshots) } else { (snapshots, log) };
@@ -268,7 +269,7 @@ impl Ring {
                     of.direct = of.direct && of.open_options().open(of.join(LOCK_FILE)).is_ok();
                     return Ok(());
                 }
-                // After any error with O_DIRECT, not only a refusal, retry without it.
+                // Retry without O_DIRECT after any error, even one that does not say that O_DIRECT is unsupported.
                 Err(_) if of.direct => of.direct = false,
                 Err(error) => {
                     let source = io::Error::other(error.to_string());
@@ -515,7 +516,8 @@ impl Ring {
         slot
     }
 
-    /// Arms the ring's poll of the doorbell, unless it is already armed.
+    /// Makes the ring poll the doorbell's eventfd, so that a new message wakes the thread. Does nothing if such a poll
+    /// is already queued.
     fn poll_bell(&mut self) {
         if !self.bell_polled {
             let poll = opcode::PollAdd::new(types::Fd(self.bell.event_fd()), libc::POLLIN as u32).build();
@@ -549,9 +551,9 @@ impl Ring {
     /// Queues an entry. The queue is large enough for all in-flight operations and the doorbell's poll.
     ///
     /// # Safety
-    /// The memory that the entry points to must live until its completion.
+    /// The memory that the entry points to must stay valid until the operation completes.
     unsafe fn push(&mut self, entry: &squeue::Entry) {
-        // SAFETY: promised by the caller.
+        // SAFETY: the caller guarantees that the entry's memory lives until the operation completes.
         let pushed = unsafe { self.ring.submission().push(entry) };
         assert!(pushed.is_ok(), "all {ENTRIES} ring entries are in use");
     }
@@ -745,7 +747,8 @@ impl Disk for Ring {
         // The next `wait` reports any error.
         unsafe { libc::ppoll(awaited.as_mut_ptr(), awaited.len() as libc::nfds_t, &raw const until, std::ptr::null()) };
         if awaited[0].revents != 0 {
-            // Reset the eventfd, or the next pause would end at once. The bell's bits keep the signal for `wait`.
+            // Reset the eventfd, or the next pause would end at once. `wait` still sees the wake-up, because the bell
+            // also records it in its state bits.
             self.bell.silence();
         }
         self.bell.disarm();

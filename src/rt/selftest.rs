@@ -7,7 +7,7 @@ use thiserror::Error;
 /// Why io_uring cannot be used.
 #[derive(Debug, Error)]
 pub enum UringError {
-    /// A policy forbids it.
+    /// A security policy of the system forbids io_uring.
     #[error(
         "io_uring is forbidden here ({source}). {hint} The server needs the system calls io_uring_setup, io_uring_enter \
          and io_uring_register"

@@ -19,7 +19,7 @@ pub enum Signal {
     HangUp,
 }
 
-/// Delivers signals until it is dropped.
+/// A guard that stops the delivery of signals when it is dropped.
 #[derive(Debug)]
 pub struct Watch(Handle);
 

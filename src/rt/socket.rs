@@ -92,7 +92,7 @@ impl Stream {
         self.peer
     }
 
-    /// Whether a task waits for bytes.
+    /// Whether a task is waiting to read from this socket.
     pub fn is_being_read(&self) -> bool {
         self.reading.get()
     }
@@ -193,7 +193,7 @@ impl Drop for Stream {
     }
 }
 
-/// Claims one direction for one task, until dropped.
+/// A guard that reserves either reading or writing on a socket for one task, until the guard is dropped.
 struct Exclusive<'a>(&'a Cell<bool>);
 
 impl<'a> Exclusive<'a> {

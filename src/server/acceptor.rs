@@ -50,7 +50,8 @@ pub(super) struct ClientPlaces {
     pub(super) secure_client: Option<HostPort>,
 }
 
-/// Manages the client ports. When a port moves, existing connections stay open, as in Apache ZooKeeper.
+/// Manages the client ports. When a port's address or number changes, existing connections stay open, as in Apache
+/// ZooKeeper.
 pub(super) struct Doorman {
     limits: Limits,
     backlog: u32,
@@ -62,7 +63,8 @@ pub(super) struct Doorman {
 
 struct OpenDoor {
     door: Door,
-    /// The accepting task owns the listener, so the listener is dropped when the server stops.
+    /// A weak reference, because the accepting task must be the only owner. The listener is then dropped when the
+    /// server stops.
     listener: Weak<Listener>,
     close: Rc<Signal>,
 }
@@ -124,9 +126,10 @@ impl Doorman {
         }
     }
 
-    /// Moves the plaintext or the TLS port to a new address. If this server does not have that port, the address is
-    /// ignored, because enabling TLS, for example, needs more settings than an address. The old port stays open until
-    /// the new one is open, so that a wrong address in a reconfiguration cannot lock out this server's clients.
+    /// Moves the plaintext port or the TLS port to a new address. The old port stays open until the new one is open, so
+    /// that a wrong address in a reconfiguration cannot lock out this server's clients. If this server has no port of
+    /// that kind, the address is ignored. An address alone is not enough to add a port: TLS, for example, needs further
+    /// settings.
     async fn move_to(&mut self, place: &HostPort, is_secure: bool) -> Result<(), String> {
         let Some(index) = self.open.iter().position(|open| (open.door == Door::Secure) == is_secure) else {
             tracing::warn!(
@@ -169,7 +172,8 @@ impl Doorman {
         Err(last)
     }
 
-    /// The addresses to try, in order. For a wildcard, IPv6 comes first because it also accepts IPv4.
+    /// The addresses to try to bind, in order. For a wildcard, IPv6 comes first because an IPv6 listener also accepts
+    /// IPv4 connections.
     async fn addresses(&self, place: &HostPort) -> io::Result<Vec<SocketAddr>> {
         if place.is_wildcard() {
             let all = [IpAddr::V6(Ipv6Addr::UNSPECIFIED), IpAddr::V4(Ipv4Addr::UNSPECIFIED)];
@@ -189,7 +193,7 @@ fn is_same(one: SocketAddr, other: SocketAddr) -> bool {
 pub(super) struct Limits {
     /// From one address (`maxClientCnxns`).
     pub(super) per_address: u32,
-    /// In total (`maxCnxns`).
+    /// The limit on connections from all addresses together (`maxCnxns`).
     pub(super) total: u32,
     /// The process's limit of open files, including connections (`ulimit -n`).
     pub(super) files: u64,
@@ -219,7 +223,7 @@ impl Drop for Counted<'_> {
     }
 }
 
-/// Accepts until the server stops.
+/// Accepts client connections until the server stops.
 async fn run(
     (listener, door): (Rc<Listener>, Door),
     limits: Limits,

@@ -8,9 +8,9 @@
 /// A connection's requests are not executed while this many response bytes are unsent.
 const OUT_PAUSE_BYTES: usize = 1 << 20;
 
-/// The higher limit on unsent responses, for a client that also has [`READ_AHEAD_MAX`] bytes of requests waiting. Such
-/// a client probably sends all its requests before it reads a response. With the lower limit, the client and the server
-/// would wait for each other forever.
+/// A higher limit on the bytes of unsent responses. It applies to a client that also has [`READ_AHEAD_MAX`] bytes of
+/// requests waiting. Such a client probably sends all its requests before it reads a response. With the normal limit,
+/// the client and the server would wait for each other forever.
 const OUT_AHEAD_BYTES: usize = 16 << 20;
 
 /// Maximum bytes of requests that are read ahead while the client is not reading its responses.
@@ -19,7 +19,7 @@ const READ_AHEAD_MAX: usize = 8 << 20;
 /// The bytes that one connection has buffered in each direction.
 #[derive(Clone, Copy, Debug)]
 pub struct BackPressure {
-    /// Responses and events that the socket has not accepted yet.
+    /// Bytes of responses and events that the socket has not accepted yet.
     pub unsent: usize,
     /// Requests that were read from the socket but not executed.
     pub read_ahead: usize,
@@ -32,14 +32,14 @@ impl BackPressure {
         self.unsent >= if self.read_ahead >= READ_AHEAD_MAX { OUT_AHEAD_BYTES } else { OUT_PAUSE_BYTES }
     }
 
-    /// Whether the shard keeps reading requests although they are paused.
+    /// Whether the shard keeps reading and buffering requests while their execution is paused.
     #[inline]
     pub const fn reads_ahead(self) -> bool {
         self.pauses_requests() && self.read_ahead < READ_AHEAD_MAX
     }
 
-    /// Whether a client whose requests are paused counts as alive because new data has reached its socket.
-    /// `has_unread_news` checks for such data. It costs a system call, so it is only called while the requests are
+    /// Whether the client's requests are paused and new data has reached its socket. Such data shows that the client is
+    /// alive. `has_unread_news` checks the socket. It costs a system call, so it is only called while the requests are
     /// paused.
     #[inline]
     pub fn has_unread_heartbeat(self, has_unread_news: impl FnOnce() -> bool) -> bool {

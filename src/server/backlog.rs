@@ -15,7 +15,7 @@ use crate::rt::scratch::Scratch;
 /// Bytes that are read back from the file at a time.
 const READ_BYTES: usize = 1 << 20;
 
-/// Output of a stream's thread. If the output ends without [`Piece::End`], the thread has failed.
+/// Output of the thread that produces a stream. If the output ends without [`Piece::End`], the thread has failed.
 pub(super) enum Piece {
     /// Bytes that are sent unchanged.
     Bytes(Vec<u8>),
@@ -28,7 +28,7 @@ pub(super) enum Piece {
 pub(super) enum Ended {
     /// The connection is gone.
     Unwanted,
-    /// Reading the file back failed.
+    /// The unsent data could not be read back from the backlog's file.
     Failed(io::Error),
 }
 
@@ -47,7 +47,7 @@ impl<'a> Backlog<'a> {
         Self { pieces, first: None, folder: folder.to_owned(), file: None }
     }
 
-    /// Appends to the stream. Blocks on the receiver only if the bytes cannot be buffered.
+    /// Appends to the stream. Waits for the receiver only if the bytes cannot be buffered.
     pub(super) fn push(&mut self, bytes: Vec<u8>) -> Result<(), Ended> {
         self.send_some()?;
         if self.first.is_none() {

@@ -1,4 +1,4 @@
-//! The state of a running server as one of Apache's snapshot files, for the admin command `snapshot`.
+//! Writes the state of a running server in Apache's snapshot format, for the admin command `snapshot`.
 
 use std::collections::BTreeMap;
 use std::io::{self, Seek, Write};
@@ -21,7 +21,8 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// `observation` must have been gathered for the `dump` command, so that it includes the list of sessions.
+    /// Creates a backup from `observation`. The observation must have been gathered for the `dump` command, so that it
+    /// includes the list of sessions.
     pub fn new(observation: Observation) -> Self {
         let Observation { version, replica, status, .. } = observation;
         // The session list can be slightly newer than the tree, so it may lack sessions that have just ended. Add the
@@ -32,23 +33,23 @@ impl Backup {
         Self { version, sessions: sessions.into_iter().collect() }
     }
 
-    /// The last transaction in the file.
+    /// The zxid of the last transaction that the backup includes.
     pub fn zxid(&self) -> Zxid {
         self.version.zxid()
     }
 
-    /// Encodes the file. Every call writes the same bytes.
+    /// Writes the snapshot file to `out`. Every call writes the same bytes.
     pub fn write(&self, out: &mut dyn Write) -> io::Result<()> {
         write_restorable_snapshot(out, self.version.clone(), self.sessions.clone())
     }
 
-    /// The size of the file in bytes. This encodes the whole tree.
+    /// The size of the file in bytes. The call is expensive, because it encodes the whole tree to count the bytes.
     pub fn size(&self) -> io::Result<u64> {
         let mut counter = ByteCounter(0);
         self.write(&mut counter).map(|()| counter.0)
     }
 
-    /// Saves the file durably in `folder`, and returns its size. Removes the files of earlier calls.
+    /// Saves the backup file durably in `folder`, and returns its size. Removes older backup files from `folder`.
     pub fn save(&self, folder: &Path) -> io::Result<u64> {
         let name = format!("{PREFIX}{:x}", self.zxid().0);
         let mut new = NewFile::create(folder.join("incomplete"))?;
@@ -62,7 +63,7 @@ impl Backup {
     }
 }
 
-/// The zxid and the time of the snapshot that was written last in these folders.
+/// The zxid and the time of the most recently written snapshot in `folders`.
 pub fn newest(folders: [&Path; 2]) -> Option<(Zxid, WallTime)> {
     let files = folders.into_iter().flat_map(files::list).flatten();
     files.filter_map(|(name, time)| Some((zxid_of(&name)?, time))).max_by_key(|&(zxid, time)| (time, zxid))

@@ -3,8 +3,8 @@
 //! The log thread may be blocked in a system call for minutes, and cannot print a warning during that time. So it
 //! stores the start time of each disk operation ([`DiskWatch`]), and the replica checks that time at every tick
 //! ([`HangWatch`]). The log thread itself warns about slow operations that have ended ([`SlowOperations`]). The replica
-//! counts both kinds of slow operation in `zk_fsync_threshold_exceed_count`. Operations that overlap in time count
-//! once, because one stall of the disk delays all of them.
+//! counts both hanging and completed slow operations in `zk_fsync_threshold_exceed_count`. Operations that overlap in
+//! time count once, because one stall of the disk delays all of them.
 //!
 //! The callers supply the time, so that the simulator can run this code.
 
@@ -19,7 +19,8 @@ use crate::time::Instant;
 /// Minimum time between two warnings. Without it, a slow disk would cause a warning for every batch.
 const WARNING_PAUSE: Duration = Duration::from_secs(1);
 
-/// The state of the log thread's disk. It is only used for warnings and health checks, so it needs no memory ordering.
+/// Tracks how long the log thread's current disk operation has been running. Only warnings and health checks use it, so
+/// relaxed atomic ordering is enough.
 #[derive(Debug, Default)]
 pub struct DiskWatch {
     /// When the current disk operation began; 0 if there is none.
@@ -41,8 +42,8 @@ impl DiskWatch {
     }
 }
 
-/// Runs on the replica's thread. It detects disk operations that hang, and decides which slow operations count in the
-/// metric.
+/// Detects disk operations that hang, and runs on the replica's thread. It also decides which slow operations to count
+/// in the metrics, so that one stall is counted only once.
 #[derive(Debug)]
 pub struct HangWatch {
     threshold: Duration,
@@ -54,13 +55,13 @@ pub struct HangWatch {
 }
 
 impl HangWatch {
-    /// An operation is slow if it takes longer than `threshold`.
+    /// Creates a `HangWatch` that treats a disk operation as slow if it takes longer than `threshold`.
     pub fn new(threshold: Duration) -> Self {
         Self { threshold, told: None, counted_until: Instant::default() }
     }
 
-    /// Warns if the current operation is too slow, and warns again when its duration has doubled. Returns whether the
-    /// caller should count a slow operation.
+    /// Warns if the running disk operation is too slow, and warns again when its duration has doubled. Returns whether
+    /// the caller should increment its count of slow operations.
     pub fn look(&mut self, disk: &DiskWatch, now: Instant) -> bool {
         let since = disk.since.load(Ordering::Relaxed);
         let lasts = now.since(Instant(since));
@@ -80,7 +81,8 @@ impl HangWatch {
         self.note_slow(Instant(since)..now)
     }
 
-    /// Records that an operation was slow during `span`. Returns whether the caller should count it.
+    /// Records that an operation was slow during `span`. Returns whether the caller should count it as a new slow
+    /// operation, which is the case if `span` starts after all earlier spans have ended.
     pub fn note_slow(&mut self, span: Range<Instant>) -> bool {
         let is_new = span.start >= self.counted_until;
         self.counted_until = self.counted_until.max(span.end);
@@ -88,14 +90,15 @@ impl HangWatch {
     }
 }
 
-/// Runs on the log thread. It warns about disk operations that have ended and took too long.
+/// Warns about completed disk operations that took too long. It runs on the log thread.
 #[derive(Debug)]
 pub struct SlowOperations {
     threshold: Duration,
     quiet_until: Instant,
     unsaid: u64,
-    /// The start and end of the log core's last slow step, kept until `settled` reports it. A slow log write that
-    /// completes before then clears this field. One disk stall explains both delays, so only the write is reported.
+    /// The start and end of the log core's last slow step, kept until `settled` reports it. If a slow log write
+    /// completes first, only that write is reported and this field is cleared. The same disk stall explains both
+    /// delays.
     step: Option<Range<Instant>>,
 }
 
@@ -133,15 +136,17 @@ impl SlowOperations {
         Some(now - (write + sync)..now)
     }
 
-    /// Records a step of the log core, which may have blocked on the disk.
+    /// Records the time span of one step of the log core if the step was slow. Such a step may have blocked on the
+    /// disk.
     pub fn stepped(&mut self, span: Range<Instant>) {
         if self.is_above(span.end.since(span.start)) {
             self.step = Some(span);
         }
     }
 
-    /// Called when no log write is in progress. If another disk operation was slow, such as creating a segment, saving
-    /// epochs or renaming a file, returns the time span of that operation.
+    /// Reports a slow disk operation other than a log write, such as creating a segment, saving epochs or renaming a
+    /// file. Returns its time span, or `None` if there was no such operation. Call this when no log write is in
+    /// progress.
     pub fn settled(&mut self, clock: impl FnOnce() -> Instant) -> Option<Range<Instant>> {
         let span = self.step.take()?;
         if let Some(unsaid) = self.take_warning(clock()) {

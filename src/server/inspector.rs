@@ -33,10 +33,10 @@ pub enum Unavailable {
     /// The server's threads do not respond in time.
     #[error("the server is overloaded or stuck")]
     Unresponsive,
-    /// The server is shutting down or has stopped.
+    /// Building the response could exhaust the memory (see [`Gathering::is_too_large`]).
     #[error("the server is shutting down")]
     Stopping,
-    /// See [`Gathering::is_too_large`].
+    /// Building the response could exhaust the memory (see [`Gathering::is_too_large`]).
     #[error("the response would not fit in memory")]
     TooLarge,
 }
@@ -61,13 +61,13 @@ impl Inspector {
         }
     }
 
-    /// Collects the data that the four-letter command `word` needs, and performs its side effect (`srst`, `crst`).
-    /// The whitelist does not apply, and the server answers in every role, also during an election.
+    /// Collects the data that the four-letter command `word` needs. For `srst` and `crst`, it also resets the
+    /// statistics. The whitelist does not apply. The server answers in every role, even during an election.
     ///
-    /// Each call costs the shards some work, so the caller must limit its rate.
+    /// Each call costs the shards some work, so the caller must limit how often it calls this function.
     ///
     /// # Errors
-    /// If the server is stopping, or if the shard's inbox is full.
+    /// If the server is stopping, or if the inbox of the first shard, which handles this request, is full.
     pub async fn gather(&self, word: Word) -> Result<Gathering, Unavailable> {
         if self.shared.is_stopping.load(Ordering::Relaxed) {
             return Err(Unavailable::Stopping);

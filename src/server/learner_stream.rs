@@ -44,7 +44,7 @@ const fn streams_max(rank: LearnerRank) -> usize {
 /// can be started.
 pub(super) type Start = Box<dyn FnMut() -> io::Result<Option<LearnerStream>>>;
 
-/// Starts streams.
+/// Starts the threads that stream log ranges and snapshots to learners, and limits their number.
 pub(super) struct LearnerStreams {
     log_folder: PathBuf,
     count: Rc<Cell<usize>>,
@@ -61,8 +61,8 @@ impl LearnerStreams {
         self.stream(rank, "zoo-log-reader", move |pieces| send_log(folder, after, through, pieces))
     }
 
-    /// Streams a snapshot. The stream holds its version of the tree until that version is fully serialized. Data that
-    /// is overwritten meanwhile stays in memory.
+    /// Streams a snapshot. The stream holds its version of the tree until that version is fully serialized. If clients
+    /// overwrite data in the meantime, the old data stays in memory.
     pub(super) fn state(&self, rank: LearnerRank, state: SnapWriter) -> Start {
         let folder = self.log_folder.clone();
         self.stream(rank, "zoo-state", move |pieces| send_state(&folder, state, pieces))

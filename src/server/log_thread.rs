@@ -21,9 +21,9 @@ use super::options::ConfigStore;
 /// Maximum number of commands taken from the inbox at a time.
 const INBOX_TAKE_MAX: usize = 64;
 
-/// Minimum sleep between two slices of background work (a snapshot or a purge), unless there is a batch to write.
-/// During the sleep, threads on the same core can acknowledge durable writes to clients, and the disk is free for log
-/// writes.
+/// Minimum sleep between two slices of background work (a snapshot or a purge). A batch to write skips or interrupts
+/// the sleep. The sleep lets other threads on the same core acknowledge durable writes to clients, and keeps the disk
+/// free for log writes.
 const SLICE_PAUSE: Duration = Duration::from_micros(100);
 
 /// Why the thread ended.
@@ -105,7 +105,7 @@ pub(super) fn run(
     }
 }
 
-/// Returns free memory to the system when the log has become idle.
+/// Sends a tick to the log core. If the log has just become idle, releases free memory to the operating system.
 fn tick(core: &mut LogCore) {
     let had_rested = core.has_rested();
     core.handle(Command::Tick);
@@ -138,7 +138,7 @@ struct Reporter<'a> {
 enum Interruption {
     /// The log was truncated, and the state must be reloaded.
     Truncated,
-    /// The core has closed or failed.
+    /// The log core has closed or failed.
     Ended(Ended),
 }
 

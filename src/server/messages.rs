@@ -23,7 +23,7 @@ pub(super) enum ToReplicaInbox {
 
 /// A message from the replica to the log thread.
 pub(super) enum LogCommand {
-    /// For the log core.
+    /// A command for the log core.
     Core(Command),
     /// Save these configurations before running later commands. Answered by [`LogMessage::Configured`] or
     /// [`LogMessage::ConfigureFailed`].
@@ -34,9 +34,9 @@ pub(super) enum LogCommand {
 
 /// A message from the log thread to the replica.
 pub(super) enum LogMessage {
-    /// From the log core.
+    /// A report from the log core.
     Report(Report),
-    /// The state after a truncation.
+    /// The state that was read back from disk after the log was truncated.
     Reloaded(Box<Reloaded>),
     /// The configurations are durable.
     Configured,

@@ -1,5 +1,5 @@
 //! The server: shards, the replica's executor, the log thread, startup and shutdown. Nearly all asynchronous code is
-//! here. Decisions about data are made by the cores in the lower layers.
+//! here. The state machines in the lower layers make the decisions about data.
 //!
 //! | file | purpose |
 //! |---|---|

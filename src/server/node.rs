@@ -48,7 +48,7 @@ const SHARD_INBOX_MAX: usize = 1024;
 /// Capacity of the replica's inbox.
 const REPLICA_INBOX_MAX: usize = 1024;
 
-/// Maximum number of pending port changes. Each comes from a reconfiguration.
+/// Maximum number of queued requests to change a listening port. Each request comes from a reconfiguration.
 const DOORMAN_INBOX_MAX: usize = 64;
 
 /// Capacity of the log thread's inbox, which must never fill up. The log thread blocks when the replica's inbox is
@@ -159,9 +159,9 @@ fn open_doors(options: &Options) -> Result<(Vec<OpenDoor>, [Option<SocketAddr>; 
     Ok((doors, addresses))
 }
 
-/// Builds the in-memory history, which the leader uses to synchronize learners, from the newest log records. A history
-/// must know the zxid that precedes its first entry, but that zxid is unknown for the oldest record. So the history
-/// omits the oldest record and starts after that record's zxid.
+/// Builds the in-memory history from the newest log records. The leader uses this history to synchronize learners. A
+/// history must know the zxid that precedes its first entry. That zxid is unknown for the oldest record, so the history
+/// omits this record and starts after it.
 fn history(options: HistoryOptions, zxid: Zxid, records: Vec<(Zxid, Bytes)>) -> History {
     match records.first() {
         Some(&(base, _)) if records.last().is_some_and(|(last, _)| *last == zxid) => {
@@ -303,7 +303,7 @@ fn spawn_log(options: &Options, parts: LogParts, senders: &Senders) -> Result<th
     .map_err(StartError::Thread)
 }
 
-/// The state that the executors take over.
+/// The state that startup hands over to the executors of the replica and the shards.
 struct ExecutorParts {
     replica: Replica,
     replica_inbox: Receiver<ToReplicaInbox>,
@@ -362,7 +362,8 @@ fn spawn_executors(
             let inbox = (to_shards[usize::from(number)].clone(), inbox);
             let shard = shard::run(number, shard_options, shared, (standing, version), inbox, to_replica);
             match replica {
-                // Use one task, so that the shard's exit cannot drop the replica before it has notified other threads.
+                // Run both in one task. Otherwise the shard's exit could drop the replica before the replica has
+                // notified the other threads.
                 Some(replica) => drop(zip(replica(), shard).await),
                 None => shard.await,
             }
@@ -376,7 +377,8 @@ impl Server {
     /// Recovers the stored data and starts serving.
     ///
     /// # Errors
-    /// The error names the problem, its location and the remedy. No thread, port or lock remains.
+    /// The error names the problem, its location and the remedy. A failed start leaves no thread running, no port open
+    /// and no lock held.
     pub fn start(options: Options) -> Result<Self, StartError> {
         Self::start_hosted(options, Hosting::Dedicated)
     }
@@ -444,7 +446,7 @@ impl Server {
         let parts = ExecutorParts { replica, replica_inbox, wiring, shard_inboxes, doors, doorman_inbox };
         if let Err(error) = spawn_executors(options, hosting, parts, &senders, &mut server.executors) {
             senders.abort();
-            // Ignore this result: any other failure is a consequence of the start error.
+            // Ignore the result of `wait`: any failure that it reports is a consequence of `error`.
             let _ = server.wait();
             return Err(error);
         }

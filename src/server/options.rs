@@ -40,24 +40,25 @@ pub struct Options {
     pub recovery_threads: usize,
     /// The server's id, which forms the top byte of its session ids.
     pub server_id: ServerId,
-    /// Allows session passwords that cannot be derived from the session id (see `session::password`). If any member
-    /// disables this, the ensemble uses Apache's passwords, which anyone who knows the id can compute.
+    /// Whether to allow session passwords that cannot be derived from the session id (see `session::password`). If any
+    /// member disables this option, the ensemble uses Apache's passwords. Anyone who knows the session id can compute
+    /// those.
     pub session_keys: bool,
     /// Assignment of threads to cores.
     pub cores: Cores,
     /// Connections from one address (`maxClientCnxns`); 0: no limit.
     pub connections_per_address_max: u32,
-    /// Total connections (`maxCnxns`); 0: no limit.
+    /// Maximum number of client connections in total (`maxCnxns`). 0 means no limit.
     pub connections_max: u32,
     /// Options of the shards.
     pub shard: ShardOptions,
     /// Options of the pipeline, which turns requests into transactions.
     pub pipeline: pipeline::Options,
-    /// How the replica behaves.
+    /// Options of the replica.
     pub replica: replica::Options,
-    /// How data is kept.
+    /// Options of the log core.
     pub storage: storage::core::Options,
-    /// A log sync that takes longer causes a warning (`fsync.warningthresholdms`).
+    /// The server logs a warning if a log sync takes longer than this (`fsync.warningthresholdms`).
     pub sync_warning: Duration,
     /// Options of the data tree.
     pub tree: tree::Options,
@@ -71,7 +72,7 @@ pub struct Options {
 
 impl Options {
     /// Defaults for a standalone server with its data in `folder`, on a loopback port that the system chooses. Threads
-    /// are not pinned. `config` and embedded servers both start from these values.
+    /// are not pinned to cores. The `config` module and embedded servers both start from these values.
     pub fn in_folder(folder: &Path) -> Self {
         let hash_seed = process::random();
         let pipeline = pipeline::Options::default();
@@ -135,7 +136,7 @@ impl Options {
 /// Options of an ensemble member.
 #[derive(Clone, Debug)]
 pub struct EnsembleOptions {
-    /// Election and replication.
+    /// The options for leader election and replication.
     pub replica: replica::EnsembleOptions,
     /// Connections to the other servers.
     pub peers: PeerOptions,
@@ -191,18 +192,20 @@ pub struct PeerOptions {
     pub my_id: ServerId,
     /// All servers and their addresses.
     pub membership: Arc<Membership>,
-    /// This server and its addresses. They are given separately because `membership` omits a server that is about to
-    /// join or was removed.
+    /// This server's own member entry, with its addresses. It is separate from `membership`, which omits a server that
+    /// is about to join or was removed.
     pub own: Option<Member>,
     /// A newer configuration that was proposed before the last shutdown, as in [`replica::EnsembleOptions`]. This
     /// server must be able to connect to the members of that configuration, so that the reconfiguration can complete.
     pub last_seen: Option<Arc<Membership>>,
-    /// Listen for peers on all addresses of the machine (`quorumListenOnAllIPs`), not only on the configured ones.
+    /// Whether to listen for peers on all addresses of the machine (`quorumListenOnAllIPs`), not only on the configured
+    /// ones.
     pub listen_on_all: bool,
     /// Whether a member may have several addresses (`multiAddress.enabled`). This requires all servers to support the
     /// feature.
     pub multi_address: bool,
-    /// Attempts to open the election port (`electionPortBindRetry`), a second apart; 0: no limit.
+    /// Maximum number of attempts to open the election port (`electionPortBindRetry`), or 0 for no limit. The attempts
+    /// are one second apart.
     pub bind_tries_max: u32,
     /// How long it may take to connect to an election port (`cnxTimeout`).
     pub connect_timeout: Duration,
@@ -250,7 +253,8 @@ pub const FRAME_BYTES_MAX: usize = 0xf_ffff;
 /// `WAITING_MEMORY_PART` sets a lower limit.
 const QUEUED_BYTES_MAX: usize = 256 << 20;
 
-/// Requests that wait for the disk may use this fraction (1/n) of the memory. Unsent responses may use the same amount.
+/// Requests that wait for the disk may use up to `1 / WAITING_MEMORY_PART` of the memory. Unsent responses may use the
+/// same amount.
 const WAITING_MEMORY_PART: u64 = 8;
 
 fn memory_for_waiting() -> usize {
@@ -272,9 +276,9 @@ pub fn held_bytes_max(shards: usize) -> usize {
 /// Assignment of threads to cores. `None` leaves a thread unpinned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cores {
-    /// One for each shard.
+    /// The core of each shard.
     pub shards: Vec<Option<usize>>,
-    /// The replica's core.
+    /// The CPU core on which the replica runs.
     pub replica: Option<usize>,
     /// The log thread's core.
     pub log: Option<usize>,
@@ -290,9 +294,9 @@ pub struct ShardOptions {
     /// Bytes of requests per shard that may wait for the disk. Beyond this limit, the shard stops reading from
     /// connections that would add more.
     pub queued_bytes_max: usize,
-    /// Each shard's share of the server-wide limit on the bytes of unsent responses, unsent events and incomplete
-    /// requests. A shard may exceed its share as long as the server as a whole stays within the limit. If both are
-    /// exceeded, the shard closes its connection with the largest backlog.
+    /// Each shard's share of a server-wide memory limit, in bytes. The limit covers unsent responses, unsent events and
+    /// incomplete requests. A shard may exceed its share as long as the whole server stays within the limit. If both
+    /// the share and the limit are exceeded, the shard closes its connection with the largest backlog.
     pub held_bytes_max: usize,
     /// Seed of the watch table's hash.
     pub hash_seed: u64,
@@ -341,7 +345,7 @@ pub struct SaslOptions {
 /// TLS for clients.
 #[derive(Clone, Debug)]
 pub struct TlsOptions {
-    /// Keys and settings for handshakes.
+    /// The private key, certificates and settings for TLS handshakes.
     pub acceptor: tls::Acceptor,
     /// `client.portUnification`: the plaintext port also accepts TLS.
     pub port_unification: bool,
@@ -354,7 +358,7 @@ pub struct TlsOptions {
 /// Information for four-letter commands that is fixed at startup.
 #[derive(Clone, Debug)]
 pub struct About {
-    /// For `conf` and `envi`.
+    /// The values that the `conf` and `envi` commands print.
     pub told: admin::status::About,
     /// The port that was actually bound.
     pub client_port: u16,

@@ -11,14 +11,15 @@ pub(super) enum Door {
     Plain,
     /// TLS only (`secureClientPort`).
     Secure,
-    /// Both, told apart by the first byte (`client.portUnification`).
+    /// Both TLS and plaintext, told apart by the connection's first byte (`client.portUnification`).
     Either,
 }
 
 /// Connection counts by client address. Updated when a connection opens or closes, never per request.
 #[derive(Debug, Default)]
 pub(super) struct PerAddress {
-    /// Each port is counted separately, as in Apache ZooKeeper.
+    /// The connection count for each address and client port. The plaintext and TLS ports are counted separately, as in
+    /// Apache ZooKeeper.
     counts: Mutex<BTreeMap<(IpAddr, bool), u32>>,
 }
 

@@ -22,15 +22,15 @@ use crate::storage::apache::restore::{self, Outcome, Plan, State};
 use crate::storage::recovery::{self, Recovered};
 use crate::tree::{self, Version};
 
-/// The name of an upload that is not verified yet.
+/// The file name of an uploaded snapshot that has not been verified yet.
 const UPLOAD: &str = "restore.upload";
 
 /// The name prefix of an upload that has been verified. The rest of the name encodes the ids that were chosen for this
 /// restore ([`Plan`]), so that an attempt after a crash uses the same ids.
 const STAGED: &str = "restore.staged.";
 
-/// The file may be at most this fraction (1/n) of the free memory. Verification builds a second tree, which is larger
-/// than the file.
+/// The snapshot file may be no larger than the free memory divided by this number. The limit is needed because
+/// verifying the file builds a second tree in memory, and that tree is larger than the file.
 const MEMORY_PART: u64 = 4;
 
 /// Why a restore failed.
@@ -68,7 +68,7 @@ impl Staging {
         self.snapshot_folder.with_file_name(name)
     }
 
-    /// The staged file and its plan, if there is one.
+    /// The path of the staged snapshot file, if there is one, and the `Plan` that is encoded in its name.
     fn staged(&self) -> io::Result<Option<(PathBuf, Plan)>> {
         let names = files::list(&self.path("."))?;
         Ok(names.iter().find_map(|(name, _)| Some((self.path(name), plan_of(name)?))))
@@ -88,7 +88,7 @@ fn plan_of(name: &str) -> Option<Plan> {
 /// Saves and verifies the snapshot file in `body`. `current` is the tree that it will replace.
 ///
 /// # Errors
-/// If the upload fails or the file is invalid. Nothing has changed then.
+/// If the upload fails or the file is invalid. The server's state is unchanged after an error.
 pub fn stage(staging: &Staging, current: Version, body: &mut dyn Read) -> Result<(), RestoreError> {
     let fingerprint = restore::fingerprint(&current);
     drop(current);

@@ -22,7 +22,7 @@ use super::options::Options;
 /// Interval of progress messages during recovery.
 const PROGRESS_AFTER: Duration = Duration::from_secs(1);
 
-/// An open folder.
+/// An open data directory.
 pub(super) struct Folder {
     pub(super) disk: Box<dyn Disk>,
     pub(super) doorbell: Doorbell,

@@ -25,22 +25,22 @@ use super::storage_folder::{self, Reporter};
 /// Apache's `version-2` folders, in `dataDir` and in `dataLogDir`.
 #[derive(Clone, Debug)]
 pub struct ApacheFolders {
-    /// Snapshots and epochs.
+    /// The folder with the snapshots and the epoch files.
     pub snapshots: PathBuf,
-    /// The transaction log. May be the same folder.
+    /// The folder of the transaction log. It may be the same as `snapshots`.
     pub logs: PathBuf,
 }
 
 /// Why an import failed.
 #[derive(Debug, Error)]
 pub enum TakeoverError {
-    /// Our folder cannot be opened.
+    /// This server's own data folder cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// A fault in our folder.
+    /// A storage error in this server's data folder.
     #[error(transparent)]
     Own(StorageError),
-    /// A fault in Apache's folder.
+    /// A storage error while accessing Apache's folder.
     #[error(transparent)]
     Apache(StorageError),
     /// Apache's files do not yield a usable state.
@@ -51,7 +51,7 @@ pub enum TakeoverError {
 /// The result of comparing this server's data folder with Apache's.
 #[derive(Clone, Copy, Debug)]
 pub struct Judged {
-    /// Which folder to use. A decision for this server's own folder has already been saved in that folder's `origin`
+    /// Which folder to use. If this server's own folder was chosen, that choice has already been saved in its `origin`
     /// file.
     pub decision: Decision,
     /// The summary of Apache's folder.
@@ -83,7 +83,7 @@ impl ApacheFolders {
         Standing::of(&mut snapshots, &mut logs).map_err(TakeoverError::Apache)
     }
 
-    /// Recovers the state and logs progress.
+    /// Recovers the state from Apache's files, and logs the progress.
     ///
     /// # Errors
     /// See [`folder::read`].
@@ -96,8 +96,8 @@ impl ApacheFolders {
 }
 
 /// Decides whether to use this server's own data folder or Apache's. Returns `None` if Apache's folder has no data. If
-/// `wants_end` is set, the own folder is always read to fill in [`Judged::own`], even if the decision is clear without
-/// it.
+/// `wants_end` is set, this server's folder is read even when the decision does not require it, so that [`Judged::own`]
+/// is filled in.
 ///
 /// # Errors
 /// If either folder cannot be read.
@@ -213,7 +213,7 @@ pub fn export(
 /// Why an export failed.
 #[derive(Debug, Error)]
 pub enum GiveBackError {
-    /// Our folder cannot be opened.
+    /// The directory with this server's own log and snapshots cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
     /// Reading our folder or writing the new files failed.
@@ -222,7 +222,7 @@ pub enum GiveBackError {
     /// Syncing or renaming the new files failed.
     #[error("cannot move the exported folder into place: {0}")]
     Finish(io::Error),
-    /// Reading the new files or saving `origin` failed.
+    /// Reading the exported files back, or saving the `origin` file, failed.
     #[error(transparent)]
     Noted(#[from] TakeoverError),
 }

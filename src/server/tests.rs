@@ -442,8 +442,8 @@ fn requests_are_read_while_responses_are_unsent() {
     server.stop();
 }
 
-/// Starts a server that holds at most 2 MiB of unsent responses, and writes `data` bytes to its root. Also returns the
-/// client and the encoded write request.
+/// Starts a server that holds at most 2 MiB of unsent responses, and stores a value of `data` bytes in its root znode.
+/// Returns the server, the connected client and the encoded write request.
 fn with_large_root(folder: &std::path::Path, data: usize) -> (Server, TcpStream, Vec<u8>) {
     let mut options = watched(folder);
     options.shard.held_bytes_max = 2 << 20;
@@ -583,9 +583,9 @@ fn slow_requests_of_one_client_do_not_starve_other_clients() {
     server.stop();
 }
 
-/// Clients pipeline slow reads that must wait for a pending write. When the write completes, the shard must not answer
-/// all of these reads in one go, because that would starve other clients. Each read must see the writes that its client
-/// sent before it, but none that the client sent after it.
+/// Clients pipeline slow reads that must wait for an unfinished write. When the write completes, the shard must not
+/// answer all of these reads in one go, because that would starve other clients. Each read must see the writes that its
+/// client sent before the read, but none that the client sent later.
 #[test]
 fn slow_reads_queued_after_writes_are_all_answered_in_order() {
     const ROUNDS: i32 = 50;
@@ -613,7 +613,7 @@ fn slow_reads_queued_after_writes_are_all_answered_in_order() {
         assert_eq!(header(&receive(&clients[0])).xid, Xid(round), "the write");
         let read = receive(&clients[0]);
         let (found, due) = (String::from_utf8_lossy(&read), format!("round {round}"));
-        // Check that no digit follows: "round 1" must not match "round 10".
+        // The next character must not be a digit, or "round 10" would pass for "round 1".
         let at = found.find(&due).unwrap_or_else(|| panic!("expected {due}, found {found:?}"));
         assert!(!read[at + due.len()].is_ascii_digit() && header(&read).xid == Xid(round), "{found:?}");
     }
@@ -660,7 +660,7 @@ fn reads_queued_after_a_write_respect_the_limit_on_unsent_responses() {
     let folder = tempfile::tempdir().expect("a folder");
     let (server, client, out) = with_large_root(folder.path(), DATA);
     let greedy: Vec<_> = (0..GREEDY).map(|_| connect(&server)).collect();
-    // The requests of all greedy clients queue up after this write.
+    // The requests of all greedy clients must wait for this write.
     (&client).write_all(&out).expect("sent");
     let mut out = Vec::new();
     put_request(&mut out, 1, OpCode::SYNC, |out| out.put_ustring("/"));

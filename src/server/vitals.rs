@@ -1,7 +1,7 @@
 //! The signs of life that the server's threads publish for health checks.
 //!
-//! A health check only reads them. It sends no message and waits for no thread, so a flood of checks costs the server
-//! nothing, and a blocked thread cannot block the check that must report it.
+//! A health check only reads these values. It sends no message and waits for no thread. So a flood of checks costs the
+//! server nothing, and a blocked thread cannot block the check that must report it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,8 +19,8 @@ use crate::time::Instant;
 const LATE_TICKS: u32 = 2;
 const LATE_MIN: Duration = Duration::from_secs(2);
 
-/// A thread counts as stuck if it has made no progress for this many ticks. The value equals the longest session
-/// timeout. All sessions have timed out by then, so restarting the server does no further harm.
+/// A thread must make no progress for at least this many ticks to count as stuck. The value equals the default maximum
+/// session timeout. Such sessions have timed out by then, so restarting the server does no further harm.
 const STUCK_TICKS: u32 = 20;
 const STUCK_MIN: Duration = Duration::from_secs(5);
 
@@ -39,7 +39,7 @@ pub(super) struct Vitals {
 }
 
 impl Vitals {
-    /// `init_limit` is the ensemble's `initLimit`, or 0.
+    /// `init_limit` is the ensemble's `initLimit`, or 0 for a standalone server.
     pub(super) fn new(
         options: &Options,
         init_limit: u32,
@@ -55,7 +55,7 @@ impl Vitals {
             disk,
             leader_serves: options.shard.leader_serves,
             late_after: (tick * LATE_TICKS).max(LATE_MIN),
-            // Loading the leader's snapshot may keep the replica busy for all of `initLimit`.
+            // Allow more than `initLimit`, because loading the leader's snapshot may keep the replica busy that long.
             stuck_after: tick.saturating_mul(STUCK_TICKS.max(init_limit.saturating_mul(2))).max(STUCK_MIN),
         }
     }

@@ -1,9 +1,9 @@
 //! Session expiry in buckets of one tick (Apache's `ExpiryQueue`). Deadlines are rounded up to the end of a bucket,
 //! which adds up to a tick of grace. Sessions expire one bucket at a time.
 //!
-//! A touch only records the new deadline in the session. The session moves to its new bucket later, when the old bucket
-//! is due. If the deadline becomes earlier, the session is added to the earlier bucket at once, and its entry in the
-//! old bucket becomes stale. An entry is stale if its bucket differs from the session's `filed` field.
+//! Client activity (a touch) only records the new deadline in the session. The session moves to its new bucket later,
+//! when the old bucket is due. If the deadline becomes earlier, the session is added to the earlier bucket at once, and
+//! its entry in the old bucket becomes stale. An entry is stale if its bucket differs from the session's `filed` field.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -11,7 +11,8 @@ use std::time::Duration;
 use crate::ids::SessionId;
 use crate::time::Instant;
 
-/// Bucket number `n` ends, and its sessions expire, at `n` ticks on the monotonic clock.
+/// Groups sessions into buckets by their deadline. The sessions in bucket `n` expire when the monotonic clock reaches
+/// `n` ticks.
 #[derive(Clone, Debug)]
 pub(super) struct ExpiryQueue {
     tick_ms: u64,
@@ -32,7 +33,7 @@ impl ExpiryQueue {
         now.as_millis().saturating_add_signed(i64::from(timeout_ms)) / self.tick_ms + 1
     }
 
-    /// The end of a bucket.
+    /// The time at which the sessions in `bucket` expire.
     pub(super) fn instant(&self, bucket: u64) -> Instant {
         Instant(bucket.saturating_mul(self.tick_ms).saturating_mul(1000))
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::Session;
 use crate::ids::{SessionId, Zxid};
 
-/// Entries are in transaction order. The replica bounds their number by limiting uncommitted proposals.
+/// The undo entries, in transaction order. Their number is bounded, because the replica limits uncommitted proposals.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Journal {
     entries: VecDeque<Entry>,
@@ -19,7 +19,7 @@ pub(super) struct Journal {
 struct Entry {
     zxid: Zxid,
     id: SessionId,
-    /// `None` if the session did not exist.
+    /// The session's state before the transaction, or `None` if the session did not exist yet.
     before: Option<Session>,
 }
 

@@ -45,8 +45,8 @@ impl Owner {
     /// real connection, because no connection has the slot number 2^32 - 1.
     pub const MOVED: Self = Self(u64::MAX);
 
-    /// A placeholder owner for a request that a learner forwarded although it was not allowed to. The leader rejects
-    /// the request as if its session had moved, even if the request is a `closeSession`.
+    /// A placeholder owner for a request that a learner forwarded without permission. The leader rejects such a
+    /// request, even a `closeSession`, as if the session had moved.
     pub const BARRED: Self = Self(u64::MAX - 1);
 
     /// The owner of sessions whose clients are connected to the learner on `link`.
@@ -54,7 +54,7 @@ impl Owner {
         Self(Self::LEARNER | link as u64)
     }
 
-    /// The learner's link, or `None` if the owner is not a learner.
+    /// The id of the link to the learner that owns the session, or `None` if the owner is not a learner.
     pub const fn as_learner(self) -> Option<u32> {
         if self.0 >> 32 == Self::LEARNER >> 32 { Some(self.0 as u32) } else { None }
     }
@@ -73,22 +73,24 @@ pub enum SessionError {
 
 #[derive(Clone, Copy, Debug)]
 struct Session {
-    /// The timeout in the creating transaction and in snapshots.
+    /// The timeout from the transaction that created the session. Snapshots store this value.
     timeout_ms: i32,
-    /// The timeout that the newest connection negotiated. Touches use this one.
+    /// The timeout that the newest connection negotiated. Client activity extends the session by this timeout, not by
+    /// `timeout_ms`.
     granted_ms: i32,
     owner: Option<Owner>,
     closing: bool,
-    /// On a learner: the client was active since the last report.
+    /// Whether the client was active since the last report to the leader. Used only on a learner.
     touched: bool,
     /// The session's deadline, rounded up to a bucket; see [`ExpiryQueue`].
     expires: u64,
-    /// The bucket that holds the session, never later than `expires`. [`UNFILED`] on a learner.
+    /// The expiry bucket that currently holds the session. It is never later than `expires`. On a learner the value is
+    /// [`UNFILED`].
     filed: u64,
 }
 
-/// The maximum number of touched sessions in one report from a learner to its leader. The report must fit in one
-/// packet, whichever server leads. An Apache leader's packet size limit allows about 170,000 sessions.
+/// The maximum number of sessions that a learner lists as active in one report to its leader. The report must fit in
+/// one packet, even if the leader is an Apache server. Apache's packet size limit allows about 170,000 sessions.
 const TOUCHED_MAX: usize = 1 << 16;
 
 /// The `filed` value of a session that is in no expiry bucket, as on a learner. Rescheduling only moves a session to a
@@ -114,13 +116,13 @@ pub struct SessionInfo {
 /// expire at once.
 pub const ENDING_MS: i32 = 0;
 
-/// All sessions of the node.
+/// All sessions that this server knows.
 #[derive(Clone, Debug)]
 pub struct Sessions {
     by_id: HashMap<SessionId, Session, FixedState>,
     queue: ExpiryQueue,
     next_id: SessionId,
-    /// See [`Sessions::take_keyed_id`].
+    /// Allocates the session ids that encode a generation of the password key (see [`Sessions::take_keyed_id`]).
     next_keyed: KeyedIds,
     duty: Duty,
     /// On a learner: the sessions touched since the last report.
@@ -132,11 +134,12 @@ pub struct Sessions {
 /// The table's mode, which depends on the server's role.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Duty {
-    /// Standalone: expires sessions.
+    /// On a standalone server: the table expires sessions.
     Alone,
-    /// Leading: expires sessions and journals uncommitted changes.
+    /// Leading: expires sessions, and records uncommitted changes so that they can be undone.
     Leader,
-    /// Following, observing or looking: expires no sessions and collects touches.
+    /// Following, observing or looking: expires no sessions. It only records which sessions were active, for reporting
+    /// to the leader.
     Learner,
 }
 
@@ -161,7 +164,7 @@ pub const fn negotiate(asked_ms: i32, min_ms: i32, max_ms: i32) -> i32 {
 }
 
 impl Sessions {
-    /// Creates an empty table. `tick_ms` is the bucket width, and ids start at `first`.
+    /// Creates an empty table. `tick_ms` is the width of a bucket in the expiry queue. Session ids start at `first`.
     pub fn new(tick_ms: u32, first: SessionId) -> Self {
         Self {
             by_id: HashMap::with_hasher(FixedState::with_seed(0)),
@@ -200,7 +203,8 @@ impl Sessions {
     }
 
     /// Switches to the mode `duty`, and resets all state of the previous mode, such as the expiry queue and the owners.
-    /// A closing session becomes live again, unless a multi-transaction close of it has already started.
+    /// A closing session becomes live again, unless it is being closed in several transactions and the first one has
+    /// been applied.
     fn rest(&mut self, duty: Duty) {
         self.duty = duty;
         self.queue.clear();
@@ -212,7 +216,7 @@ impl Sessions {
         }
     }
 
-    /// Replaces all sessions with those of a snapshot. The mode does not change.
+    /// Replaces all sessions with those of a snapshot. The table's mode (`Duty`) does not change.
     pub fn replace(&mut self, sessions: impl IntoIterator<Item = (SessionId, i32)>, now: Instant) {
         self.by_id.clear();
         self.journal.clear();
@@ -247,12 +251,12 @@ impl Sessions {
         session.owner
     }
 
-    /// Whether a multi-transaction close of the session has started.
+    /// Whether the session is being closed in steps, with several transactions.
     pub fn is_ending(&self, id: SessionId) -> bool {
         self.timeout_ms(id) == Some(ENDING_MS)
     }
 
-    /// Removes a session in transaction `zxid`, and returns its owner.
+    /// Removes a session as part of transaction `zxid`. Returns the connection that owned the session, if any.
     pub fn close(&mut self, zxid: Zxid, id: SessionId) -> Option<Owner> {
         self.journal(zxid, id);
         self.by_id.remove(&id)?.owner
@@ -304,10 +308,12 @@ impl Sessions {
         std::mem::replace(&mut self.touched, rest).into_iter().filter_map(still_there).collect()
     }
 
-    /// On a leader: applies a touch that the learner on `link` reported, with the reported timeout.
+    /// On a leader: extends a session's deadline, because the learner on `link` reported activity of its client.
+    /// `timeout_ms` is the timeout that the learner reported.
     ///
     /// # Errors
-    /// If the session is unknown, closing or has another owner. Its deadline is then not extended.
+    /// If the session is unknown, is closing, or is not owned by the learner on `link`. In these cases its deadline is
+    /// not extended.
     pub fn touch_for(
         &mut self,
         id: SessionId,
@@ -341,7 +347,7 @@ impl Sessions {
         }
     }
 
-    /// Allocates an unused id that encodes this generation of the session password key.
+    /// Allocates an unused session id that encodes `generation`, the generation of the session password key.
     pub fn take_keyed_id(&mut self, generation: u8) -> SessionId {
         loop {
             let id = self.next_keyed.next(generation);
@@ -469,7 +475,7 @@ impl Sessions {
         Ok(())
     }
 
-    /// Marks the session as closing. From now on it can only be closed.
+    /// Marks the session as closing. From now on, the only operation allowed on the session is to close it.
     pub fn set_closing(&mut self, id: SessionId) {
         if let Some(session) = self.by_id.get_mut(&id) {
             session.closing = true;
@@ -481,8 +487,8 @@ impl Sessions {
         Some(self.by_id.get(&id)?.timeout_ms)
     }
 
-    /// Marks all sessions that have timed out by `now` as closing, and returns them. The caller closes them through the
-    /// log.
+    /// Marks all sessions that have timed out by `now` as closing, and returns them. The caller must close each one
+    /// with a `closeSession` transaction.
     pub fn expire(&mut self, now: Instant) -> Vec<SessionId> {
         std::iter::from_fn(|| self.expire_next(now)).collect()
     }
@@ -538,13 +544,13 @@ impl Sessions {
         all
     }
 
-    /// The width of a bucket.
+    /// The granularity of session expiry: the time span of one bucket in the expiry queue.
     pub fn tick(&self) -> Duration {
         self.queue.tick()
     }
 }
 
-/// The session, if it is live and is unowned or owned by `owner`.
+/// Returns the session, unless it is unknown, is closing, or has an owner other than `owner`.
 fn live_on(
     by_id: &mut HashMap<SessionId, Session, FixedState>,
     id: SessionId,

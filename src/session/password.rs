@@ -18,7 +18,7 @@ use crate::ids::SessionId;
 use crate::wire::connect::{PASSWORD_LEN, Password};
 use crate::wire::session_key::{KeyStage, SessionKey};
 
-/// Apache's `superSecret`.
+/// The constant that Apache combines with the session id to seed the password generator (`superSecret`).
 const SECRET: i64 = 0xB341_5C00;
 /// The constants of Java's linear congruential generator (`java.util.Random`).
 const MULTIPLIER: u64 = 0x5_DEEC_E66D;
@@ -44,7 +44,8 @@ pub fn check_password(session: SessionId, given: &[u8]) -> bool {
     session != SessionId::NONE && is_equal(&password(session), given)
 }
 
-/// Takes the same time for every wrong password of the right length.
+/// Compares two passwords. To prevent timing attacks, it takes the same time for every wrong password of the right
+/// length.
 fn is_equal(right: &Password, given: &[u8]) -> bool {
     given.len() == right.len()
         && given.iter().zip(right).fold(0, |differs, (given, right)| differs | (given ^ right)) == 0
@@ -63,8 +64,8 @@ impl Passwords {
         }
     }
 
-    /// Whether `given` is a valid password for the session. After the key is withdrawn, both passwords are valid,
-    /// because the client may have received either.
+    /// Whether `given` is a valid password for the session. After the key is withdrawn, both the password derived from
+    /// the key and Apache's password are valid, because the client may have received either.
     pub fn accept(self, session: SessionId, given: &[u8]) -> bool {
         match self.0 {
             Some(key) if is_protected_by(&key, session) => is_equal(&keyed_password(&key, session), given),
@@ -183,7 +184,7 @@ mod tests {
         assert!(!passwords.accept(session, &password(session)));
         assert!(!passwords.accept(SessionId(session.0 + 1), &told));
         assert_ne!(told, Passwords(Some(SessionKey { secret: [8; 16], ..KEY })).of(session));
-        // Sessions created before the key use Apache's password.
+        // Sessions that were created before the key existed use Apache's password.
         let older = first_id(ServerId(3), WallTime(1_798_000_000_000));
         assert_eq!(passwords.of(older), password(older));
         assert!(passwords.accept(older, &password(older)));

@@ -23,9 +23,9 @@ fn initialize_next_session_id() {
     assert_eq!(id.0 & 0xffff, 0, "room for 65,536 sessions a millisecond");
     let time = ((1_700_000_000_123_i64 << 24).cast_unsigned() >> 8).cast_signed();
     assert_eq!(id.0 & ((1 << 56) - 1), time);
-    // ZOOKEEPER-1622: a time with its top bit set must not overwrite the server id.
+    // ZOOKEEPER-1622: a timestamp with its top bit set must not overwrite the server id in the session id.
     assert_eq!(first_id(ServerId(1), WallTime(0xff_ffff_ffff)).0 >> 56, 1);
-    // The owner value that marks containers is never used as a session id.
+    // `i64::MIN` is never a session id, because it is the ephemeral owner value that marks a container.
     assert_eq!(first_id(ServerId(0x80), WallTime(0)).0, i64::MIN + 1);
     assert_ne!(first_id(ServerId(0), WallTime(0)), SessionId::NONE);
 }
@@ -147,7 +147,8 @@ fn dump_sessions_by_expiry() {
     assert_eq!(kept, [(SessionId(1), 40_000), (A, 4000), (B, 4000)]);
 }
 
-/// Compares expiry with a model that moves a session at every touch, as Apache does.
+/// Compares session expiry with a simple model. Like Apache, the model recomputes a session's expiry time at every
+/// touch.
 #[test]
 fn expiry_agrees_with_a_plain_model() {
     let mut seed = 0x9E37_79B9_7F4A_7C15_u64;

@@ -1,12 +1,13 @@
-//! Disk operations that return only when they are complete. They serve recovery and rare commands, never appends.
+//! Disk operations that return only when they are complete. Recovery and rare commands use them. Log appends never do.
 
 use super::disk::{Disk, DiskError, FileId, Operation};
 use super::error::StorageError;
 
-/// The token of every operation submitted here. Its value does not matter, because no other operation is in flight.
+/// The token that identifies every disk operation of this module. Its value does not matter, because no other operation
+/// is in flight.
 const TOKEN: u64 = 2;
 
-/// Reads up to `len` bytes of a file from `offset`; fewer if it ends before.
+/// Reads `len` bytes of a file, starting at `offset`. Returns fewer bytes if the file ends earlier.
 pub(crate) fn read_range(disk: &mut dyn Disk, name: &str, offset: u64, len: usize) -> Result<Vec<u8>, StorageError> {
     let file = disk.open(name)?;
     let result = disk.len(file).and_then(|file_len| {

@@ -1,5 +1,6 @@
-//! The only I/O interface of storage: a data directory, seen as a flat set of files made of 4 KiB blocks. It may map to
-//! two real directories, one for the log and one for snapshots (see [`super::is_beside_snapshots`]).
+//! The only I/O interface of `storage`. It presents a data directory as a flat set of files made of 4 KiB blocks. That
+//! directory may map to two real directories, one for the log and one for snapshots (see
+//! [`super::is_beside_snapshots`]).
 //!
 //! `rt` implements it with io_uring and O_DIRECT. Tests use a simulated disk that loses, tears and corrupts data. Most
 //! reads and directory operations are rare and block. Writes and slow operations are started with [`Disk::submit`] or
@@ -42,11 +43,11 @@ pub enum DiskError {
     /// Any other failure. After a failed write or sync, the state of all data in flight is unknown.
     #[error("{operation} of {file} at offset {offset} failed: {message}")]
     Failed {
-        /// "write", "sync", "read", "rename" ...
+        /// The name of the operation that failed, such as "write", "sync", "read" or "rename".
         operation: &'static str,
         /// File name within the data directory.
         file: String,
-        /// Byte offset, 0 where it has no meaning.
+        /// The byte offset in the file, or 0 if the operation has no offset.
         offset: u64,
         /// The operating system's error message.
         message: String,
@@ -65,7 +66,8 @@ pub struct FileEntry {
 /// An asynchronous file operation.
 #[derive(Debug)]
 pub enum Operation {
-    /// Write `block` at `offset`. `durable`: complete only when it would survive a power failure.
+    /// Write `block` at `offset`. If `durable` is set, the write completes only when the data would survive a power
+    /// failure.
     Write {
         /// Byte offset, a multiple of [`BLOCK_LEN`].
         offset: u64,
@@ -81,14 +83,14 @@ pub enum Operation {
     Free {
         /// Byte offset, a multiple of [`BLOCK_LEN`].
         offset: u64,
-        /// Bytes to free, up to the end of the file's remaining data.
+        /// The number of bytes to free. The range extends to the end of the data that is still allocated in the file.
         len: u64,
     },
-    /// Fill `block` from `offset`. Bytes past the end of the file read as zeros.
+    /// Read the file into `block`, starting at `offset`. Bytes past the end of the file read as zeros.
     Read {
         /// Byte offset, a multiple of [`BLOCK_LEN`].
         offset: u64,
-        /// The destination, filled completely. Returned with the completion.
+        /// The buffer to read into. The read fills all of it, and the completion returns it to the caller.
         block: BlockBuf,
     },
 }
@@ -96,32 +98,34 @@ pub enum Operation {
 /// An asynchronous directory operation. Removing a large file can take tens of milliseconds.
 #[derive(Debug, PartialEq, Eq)]
 pub enum NameOperation {
-    /// As [`Disk::remove`].
+    /// Removes the file with this name, like [`Disk::remove`].
     Remove(String),
-    /// As [`Disk::sync_directory`], for the directory changes that completed before submission.
+    /// Like [`Disk::sync_directory`]. It covers the directory changes that completed before this operation was
+    /// submitted.
     Sync,
 }
 
 /// A finished [`Operation`] or [`NameOperation`].
 #[derive(Debug)]
 pub struct Completion {
-    /// As given to [`Disk::submit`] or [`Disk::submit_names`].
+    /// The token that the caller passed to [`Disk::submit`] or [`Disk::submit_names`].
     pub token: u64,
-    /// The buffer of a read, or of a write for reuse.
+    /// The buffer of a read or a write. After a read it holds the data, and after a write the caller can reuse it.
     pub block: Option<BlockBuf>,
     /// The outcome. A short write is an error.
     pub result: Result<(), DiskError>,
-    /// How long it took.
+    /// How long the operation took.
     pub took: Took,
 }
 
 /// Durations of the phases of a write, as far as the disk can separate them. For monitoring only.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Took {
-    /// From submission until written. `None` if it cannot be separated from the sync.
+    /// The time from submission until the data is written. `None` if the write cannot be timed separately from the
+    /// sync.
     pub write: Option<Duration>,
-    /// The time from the end of the write until the data is durable. If write and sync cannot be separated, the time of
-    /// both together. `None` if nothing was synced.
+    /// The time from the end of the write until the data is durable. If the write and the sync cannot be timed
+    /// separately, this is their total time. `None` if nothing was synced.
     pub sync: Option<Duration>,
 }
 
@@ -178,7 +182,7 @@ pub struct BlockBuf {
     blocks: Vec<Block>,
 }
 
-/// The unit of allocation that carries the alignment.
+/// One aligned block. Buffers are allocated as arrays of this type, so they are aligned too.
 #[derive(Clone, Copy, bytemuck::Zeroable, bytemuck::Pod)]
 #[repr(C, align(4096))]
 struct Block([u8; BLOCK_LEN]);

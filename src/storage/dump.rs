@@ -1,4 +1,5 @@
-//! Decodes files into items for `zoo-server log dump|verify` and `snapshot dump|verify`. This module prints nothing.
+//! Decodes log and snapshot files for `zoo-server log dump|verify` and `snapshot dump|verify`. It passes each decoded
+//! item to the caller and prints nothing itself.
 //!
 //! Unlike recovery, a dump reports corruption as an item and continues, so that an operator sees how much data remains.
 //! It never modifies files.
@@ -21,9 +22,9 @@ use crate::ids::Zxid;
 pub enum LogItem<'a> {
     /// The segment's header.
     Header(SegmentHeader),
-    /// A valid frame begins: one group commit.
+    /// The start of a valid frame. A frame holds the records of one group commit.
     Frame {
-        /// Byte offset.
+        /// The frame's byte offset in the segment.
         offset: u64,
         /// The frame header.
         header: FrameHeader,
@@ -32,14 +33,14 @@ pub enum LogItem<'a> {
     Record(Record<'a>),
     /// Preallocated zeros up to the end of the file.
     Unused {
-        /// The start offset.
+        /// The offset at which the zeros start.
         offset: u64,
     },
-    /// Looks like a write torn by a power failure. In the last segment, recovery discards it.
+    /// Bytes that look like a write torn by a power failure. Recovery discards them if they are in the last segment.
     Torn {
-        /// The start offset.
+        /// The byte offset at which the torn write starts.
         offset: u64,
-        /// Bytes up to the last that is not zero.
+        /// The number of bytes from `offset` through the last nonzero byte.
         len: u64,
     },
     /// Corrupted data.
@@ -164,7 +165,7 @@ fn next_frame(bytes: &[u8], offset: usize, sequence: u64, log_id: Option<u64>) -
 /// An item of a snapshot. Items are reported in file order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SnapshotItem<'a> {
-    /// Its header.
+    /// The snapshot's header.
     Header {
         /// The header's contents.
         info: SnapshotInfo,
@@ -173,12 +174,12 @@ pub enum SnapshotItem<'a> {
     },
     /// A valid frame begins.
     Frame {
-        /// Byte offset.
+        /// The frame's byte offset in the segment.
         offset: u64,
-        /// Records in it.
+        /// The number of records in the frame.
         records: u32,
     },
-    /// A record of the current frame.
+    /// A record of the frame that the last `Frame` item announced.
     Record(ImageRecord<'a>),
     /// The footer is valid too, so the snapshot is complete.
     Whole {
@@ -230,7 +231,8 @@ pub fn snapshot(disk: &mut dyn Disk, zxid: Zxid, show: &mut dyn FnMut(SnapshotIt
     result
 }
 
-/// Reports corruption as an item. Only a disk failure is returned as an error.
+/// If `error` is a corruption, passes it to `show` and returns `Ok(false)`. Any other error, such as a disk failure, is
+/// returned.
 fn damaged(error: StorageError, show: &mut dyn FnMut(SnapshotItem<'_>)) -> Result<bool, StorageError> {
     match error {
         StorageError::Damaged { offset, what, .. } => {

@@ -45,7 +45,8 @@ impl DurableTreeOptions {
     }
 }
 
-/// Why an operation was refused. Nothing has changed, unless it is [`OperationError::Failed`].
+/// Why an operation was refused. With every variant except [`OperationError::Failed`], the operation has changed
+/// nothing.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum OperationError {
     /// The znode does not exist or, for `create`, its parent does not.
@@ -57,11 +58,12 @@ pub enum OperationError {
     /// The znode has children.
     #[error("{0} has children")]
     NotEmpty(String),
-    /// The parent is an ephemeral znode, left by a server that used this directory. Children would be lost when its
-    /// session ends.
+    /// The parent is an ephemeral znode, left by a server that used this directory. A child would be lost when the
+    /// session that owns the parent ends.
     #[error("an ephemeral znode cannot have children")]
     EphemeralParent,
-    /// A new znode was given a negative version. To clients, -1 means any version.
+    /// The caller passed a negative version for a new znode. That is not allowed, because clients use -1 to mean "any
+    /// version".
     #[error("the version must not be negative")]
     NegativeVersion,
     /// The new version that the caller passed is not the znode's current version plus one. The caller has therefore not
@@ -79,7 +81,7 @@ pub enum OperationError {
     /// Path and data exceed the maximum record length.
     #[error("transaction too large: {len} bytes, at most {len_max} are allowed")]
     TooLong {
-        /// Bytes of the transaction.
+        /// The size of the transaction in bytes.
         len: usize,
         /// The limit in bytes.
         len_max: usize,
@@ -132,7 +134,8 @@ pub struct DurableTree {
     clock: Box<dyn FnMut() -> WallTime + Send>,
     snapshot_every: u64,
     since_snapshot: u64,
-    /// The log space that all batches so far have used. The log core guarantees space up to `admit_through`.
+    /// The total log space used by all batches so far. It must not exceed `admit_through`, the total that the log core
+    /// has guaranteed.
     admitted: u64,
     admit_through: u64,
     full: bool,
@@ -231,7 +234,7 @@ impl DurableTree {
         if version == 0 {
             self.change(OpCode::CREATE, create)?;
         } else {
-            // A new znode has version 0. Setting another version must be part of the same transaction.
+            // A create always gives version 0, so a `setData` sets the requested version. A multi makes both atomic.
             let set = Txn::SetData { path: path.into(), data: Some(data), version };
             let subs = vec![SubTxn { op: OpCode::CREATE, txn: create }, SubTxn { op: OpCode::SET_DATA, txn: set }];
             self.change(OpCode::MULTI, Txn::Multi(subs))?;
@@ -273,7 +276,7 @@ impl DurableTree {
         self.durable
     }
 
-    /// Starts a snapshot unless one is in progress, and waits for it.
+    /// Starts a snapshot unless one is already in progress, and waits until the snapshot is finished.
     ///
     /// # Errors
     /// [`OperationError::Failed`]. On a full disk the snapshot is skipped, which loses no data.
@@ -286,7 +289,7 @@ impl DurableTree {
     /// storage without this call loses no data, but the marker file is not updated.
     ///
     /// # Errors
-    /// [`OperationError::Failed`].
+    /// [`OperationError::Failed`] if the storage fails, for example because of a disk error.
     pub fn close(mut self) -> Result<(), OperationError> {
         self.core.handle(Command::Close);
         self.drive(|storage| storage.core.has_ended())
@@ -367,7 +370,7 @@ impl DurableTree {
         if self.admit_through >= wanted { Ok(()) } else { Err(OperationError::Full) }
     }
 
-    /// Runs the core until `done`.
+    /// Runs the log core until `done` returns true or an error occurs.
     fn drive(&mut self, done: impl Fn(&Self) -> bool) -> Result<(), OperationError> {
         loop {
             let again = self.core.step(self.disk.as_mut());
@@ -395,7 +398,8 @@ impl DurableTree {
             Report::Durable { through, .. } => self.durable = through,
             Report::Room { admit_through, full } => (self.admit_through, self.full) = (admit_through, full),
             Report::Failed(error) => self.failed = Some(error),
-            // The other reports concern snapshots, files, or commands that this type never sends.
+            // The other reports need no action. They are about snapshots or files, or they answer commands that
+            // `DurableTree` never sends.
             _ => {}
         }
     }

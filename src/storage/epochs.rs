@@ -24,9 +24,9 @@
 //! again.
 //!
 //! A third file holds the history id ([`HistoryId`]), which shows whether this server and its leader share a history.
-//! If the id and the epochs change together, this file is written first. If the file is damaged or missing, the id is
-//! unknown. The server then compares its whole state with the leader's state before it lets the leader's state replace
-//! its own.
+//! If the id and the epochs change together, the id file is written first. If that file is damaged or missing, the id
+//! is unknown. In that case the server compares its whole state with the leader's before it accepts the leader's state
+//! as a replacement.
 //!
 //! ```text
 //! epochs.history: offset size
@@ -55,12 +55,13 @@ const MAGIC_WORD: &[u8; 8] = b"zooepoch";
 /// Name of the file with the history id.
 const HISTORY_NAME: &str = "epochs.history";
 const HISTORY_MAGIC: &[u8; 8] = b"zoohistr";
-/// The format without marks, which earlier releases also read and write.
+/// The format version of an epoch file without marks (warning flags). Earlier releases also read and write this
+/// version.
 const VERSION: u32 = 2;
 const VERSION_WITH_MARKS: u32 = 3;
 const ACCEPTED: usize = 12;
 const CURRENT: usize = 16;
-/// Offset of the marks, or of the CRC in the format without marks.
+/// Offset of the marks, which are flag bits such as `IN_DOUBT`. In the format without marks, the CRC is at this offset.
 const MARKS: usize = 20;
 const IN_DOUBT: u32 = 1;
 /// Maximum length of an Apache epoch file: 19 digits and a line ending.
@@ -75,7 +76,8 @@ pub struct Epochs {
     pub accepted: Epoch,
     /// The epoch of the local history.
     pub current: Epoch,
-    /// The history may lack acknowledged writes, because the disk was lost. No election counts this server's vote.
+    /// Whether the history may lack acknowledged writes, because the disk was lost. If so, no election counts this
+    /// server's vote.
     pub in_doubt: bool,
     /// The id of the local history.
     pub history: HistoryId,
@@ -84,7 +86,7 @@ pub struct Epochs {
 /// An update of the epochs. Fields that are `None` stay unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct EpochChange {
-    /// See [`Epochs::accepted`].
+    /// The new value of [`Epochs::accepted`].
     pub accepted: Option<Epoch>,
     /// See [`Epochs::current`].
     pub current: Option<Epoch>,
@@ -178,8 +180,8 @@ pub(super) fn of_apache(accepted: Option<Epoch>, current: Option<Epoch>, last: Z
     Ok(found)
 }
 
-/// Fails if the epochs contradict each other or the history. `names` are the files of the accepted and the current
-/// epoch.
+/// Fails if the epochs contradict each other or the last zxid. `names` holds two file names for the error message:
+/// first the accepted epoch's, then the current epoch's.
 fn check(found: Epochs, last: Zxid, names: [&str; 2], has_accepted: bool) -> Result<(), StorageError> {
     let contradiction = |file: &str, what| Err(StorageError::Foreign { file: file.to_owned(), offset: 0, what });
     if found.current < last.epoch() && found.accepted < last.epoch() {
@@ -248,9 +250,9 @@ pub(super) fn sync(disk: &mut dyn Disk) -> Result<(), StorageError> {
 struct Copies {
     /// The highest epochs found in the valid copies, or `None` if neither file exists.
     newest: Option<Epochs>,
-    /// Both copies exist, are valid and agree.
+    /// Whether both copies exist, are valid and agree.
     are_both_sound: bool,
-    /// Which copies exist with the correct length.
+    /// For each of the two copies, whether its file exists and has the correct length.
     whole: [bool; 2],
 }
 
@@ -267,8 +269,8 @@ impl Copies {
             saved.whole[index] = entry.len == BLOCK_LEN as u64;
             match decode(&read_range(disk, name, 0, BLOCK_LEN + 1)?) {
                 Some(epochs) => {
-                    // A crash between the two writes leaves different copies. The next save must then rewrite them,
-                    // because an epoch counts as saved only when it is in both.
+                    // A crash between the writes of the two copies leaves them different. The next save must rewrite
+                    // both, because an epoch counts as saved only when it is in both copies.
                     saved.are_both_sound &= saved.newest.is_none_or(|other| other == epochs);
                     let newest = saved.newest.get_or_insert_default();
                     newest.accepted = newest.accepted.max(epochs.accepted);
@@ -518,8 +520,8 @@ mod tests {
         assert_eq!(said(&[(ACCEPTED_NAME, "6\n"), (CURRENT_NAME, "5\r\n")], 4), Ok((6, 5)), "trailing newlines");
     }
 
-    /// ZOOKEEPER-2307, ZOOKEEPER-4269, ZOOKEEPER-2354: after a power failure during a save, the server starts with the
-    /// old or the new epoch.
+    /// After a power failure during a save, the server starts with either the old or the new epoch (ZOOKEEPER-2307,
+    /// ZOOKEEPER-4269, ZOOKEEPER-2354).
     #[test]
     fn a_power_failure_during_a_save_leaves_the_old_or_the_new_epochs() {
         let texts = [(ACCEPTED_NAME, "3"), (CURRENT_NAME, "2")];
@@ -602,9 +604,9 @@ mod tests {
         assert_eq!(read(&mut disk, Zxid::ZERO).expect("valid").epochs, epochs(7, 5));
     }
 
-    /// ZOOKEEPER-4643: a learner first saves the leader's history, and then its current epoch. So the saved current
-    /// epoch may be lower than the epoch of the last zxid, but it never claims a history that the learner does not
-    /// have.
+    /// ZOOKEEPER-4643: a learner saves the leader's history before it saves the new current epoch. The saved current
+    /// epoch may therefore be lower than the epoch of the last zxid. This order ensures that the learner never reports
+    /// an epoch whose history it lacks.
     #[test]
     fn the_log_may_be_ahead_of_the_current_epoch_but_not_of_the_accepted_epoch() {
         assert_eq!(said(&[(ACCEPTED_NAME, "5"), (CURRENT_NAME, "4")], 5), Ok((5, 4)));

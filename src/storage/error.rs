@@ -26,7 +26,7 @@ pub enum StorageError {
     Missing {
         /// File name within the data directory.
         file: String,
-        /// The offset up to which, or from which, the file is needed.
+        /// The offset at which the required data of the file begins or ends.
         offset: u64,
         /// The evidence that the file existed.
         what: String,
@@ -48,7 +48,7 @@ pub enum StorageError {
         file: String,
         /// Byte offset of the record.
         offset: u64,
-        /// Its zxid.
+        /// The transaction's zxid.
         zxid: Zxid,
         /// The cause.
         what: String,

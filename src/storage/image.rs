@@ -167,21 +167,21 @@ pub enum ImageRecord<'a> {
     Session {
         /// The session id.
         session: SessionId,
-        /// Its timeout.
+        /// The session's timeout, in milliseconds.
         timeout_ms: i32,
     },
     /// An access control list.
     List {
-        /// Its number within the snapshot.
+        /// The number by which the snapshot's znodes refer to this ACL.
         number: u32,
         /// Its entries.
         list: AclList<'a>,
     },
-    /// A znode.
+    /// The znode's data, or `None` if the data is null.
     Znode {
         /// Full path; "/" for the root.
         path: &'a str,
-        /// Data; `None` is null.
+        /// The znode's data. `None` is null data, which differs from empty data.
         data: Option<&'a [u8]>,
         /// The number of the znode's ACL within the snapshot, or 2^32 - 1 for the open ACL (`world:anyone`).
         list: u32,
@@ -294,7 +294,8 @@ impl<'a> Iterator for ImageRecords<'a> {
 /// Maps the ACL numbers of a snapshot to the ACL ids of the tree being loaded.
 pub type ListNumbers = BTreeMap<u32, AclId>;
 
-/// Decodes the znodes of a frame into `part`. Several threads can do this in parallel.
+/// Decodes the znodes of a frame and adds them to `part`. Several threads can decode frames in parallel, each into its
+/// own `Part`.
 pub fn decode_znodes(payload: &[u8], lists: &ListNumbers, part: &mut Part) -> Result<(), ImageError> {
     for record in ImageRecords::new(payload) {
         let ImageRecord::Znode { path, data, list, stat } = record? else {

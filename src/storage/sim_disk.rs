@@ -75,13 +75,14 @@ enum Work {
 struct Device {
     /// Contents by inode.
     inodes: BTreeMap<u64, Inode>,
-    /// Names as a running process sees them.
+    /// The inode of each file name, as a running process sees it. This includes directory changes that are not synced
+    /// yet.
     names: BTreeMap<String, u64>,
     /// Names as they were when the directory was last synced.
     names_synced: BTreeMap<String, u64>,
     /// Directory changes since the last sync, in order.
     name_changes: Vec<NameChange>,
-    /// Number of directory changes before those in `name_changes`.
+    /// The number of directory changes that are already synced. They precede the changes in `name_changes`.
     name_changes_synced: u64,
     open: BTreeMap<u32, (u64, String)>,
     next_inode: u64,
@@ -94,15 +95,15 @@ struct Device {
     finished: Vec<(u64, Completion)>,
     /// Writes that were in flight when the power was cut: inode, offset, bytes.
     interrupted: Vec<(u64, u64, Vec<u8>)>,
-    /// Operations so far, for [`SimDisk::cut_power_after`].
+    /// The number of disk operations so far, for [`SimDisk::cut_power_after`].
     operations: u64,
-    /// Operation, file and offset.
+    /// The operations so far, in order. Each entry holds the operation's name, the file and the offset.
     history: Vec<(&'static str, String, u64)>,
     cut_after: Option<u64>,
     capacity: Option<u64>,
-    /// Overwriting data needs free space too.
+    /// Whether overwriting existing data needs free space, as on a copy-on-write file system.
     copies_on_write: bool,
-    /// Renames fail for lack of space.
+    /// Whether renames fail for lack of space.
     names_full: bool,
     writes: u64,
     syncs: u64,
@@ -244,7 +245,8 @@ impl SimDisk {
         self.device().history.iter().map(|(operation, file, offset)| format!("{operation} {file} {offset}")).collect()
     }
 
-    /// Freezes the disk after a total of `operations`. Every later operation fails and changes nothing.
+    /// Simulates a power failure once the disk has performed `operations` operations in total. Every later operation
+    /// fails and changes nothing.
     pub fn cut_power_after(&self, operations: u64) {
         self.device().cut_after = Some(operations);
     }
@@ -332,7 +334,7 @@ impl SimDisk {
         device.fail_sync = Some(device.syncs + n);
     }
 
-    /// Writes and syncs so far; a durable write counts as both.
+    /// Returns the number of writes and the number of syncs so far. A durable write counts as one of each.
     pub fn counts(&self) -> (u64, u64) {
         let device = self.device();
         (device.writes, device.syncs)
@@ -353,7 +355,7 @@ impl SimDisk {
         inode.dirty.clear();
     }
 
-    /// Durably removes a file outside the `Disk` interface.
+    /// Simulates the loss of a file: removes it durably, without going through the `Disk` interface.
     pub fn lose(&self, name: &str) {
         let mut device = self.device();
         device.names.remove(name);

@@ -12,19 +12,20 @@ use crate::ids::Zxid;
 /// this value only from [`super::recovery::recover`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnrepairedLog {
-    /// The valid log.
+    /// A description of the valid part of the log.
     pub tail: LogTail,
-    /// The repairs of the segments and the marker.
+    /// The repairs that the log segments and the marker file still need.
     pub repairs: LogRepairs,
     pub(super) snapshots: SnapshotRepairs,
     /// Epochs that must be saved, because the files are missing, corrupted or out of date.
     pub(super) unsaved_epochs: Option<Epochs>,
 }
 
-/// The snapshot files that need a new name or must be removed.
+/// The snapshot files that must be renamed or removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SnapshotRepairs {
-    /// The zxid of the snapshot from the leader after which the log starts, if its file still has its temporary name.
+    /// The zxid of the leader's snapshot that the log starts from. It is set only if the snapshot's file still has its
+    /// temporary name.
     pub(super) installed: Option<Zxid>,
     /// Corrupted snapshots that recovery did not need.
     pub(super) damaged: Vec<Zxid>,
@@ -33,8 +34,9 @@ pub(super) struct SnapshotRepairs {
 }
 
 impl UnrepairedLog {
-    /// Reads the log after `from` again, after a running log core has truncated or replaced it. The result lists no
-    /// snapshot or epoch repairs, because the core performed those when it was first opened.
+    /// Rereads the part of the log that follows `from`. A running log core needs this once it has truncated or replaced
+    /// the log. The result lists no snapshot or epoch repairs, because the core performed those when it was first
+    /// opened.
     pub(super) fn reread(disk: &mut dyn Disk, from: Zxid) -> Result<Self, StorageError> {
         let (tail, repairs) = LogIndex::read(disk)?.replay(from)?.skip_to_end(disk)?;
         Ok(Self { tail, repairs, snapshots: SnapshotRepairs::default(), unsaved_epochs: None })

@@ -36,9 +36,9 @@ pub enum ClientAuth {
 /// The supported TLS versions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Protocol {
-    /// RFC 5246.
+    /// TLS 1.2 (RFC 5246).
     Tls12,
-    /// RFC 8446.
+    /// TLS 1.3 (RFC 8446).
     Tls13,
 }
 
@@ -55,7 +55,7 @@ impl Protocol {
 #[derive(Clone)]
 pub struct Acceptor {
     config: Arc<ServerConfig>,
-    /// The verifier in `config`; `None` if clients are not asked for a certificate.
+    /// The verifier of client certificates that `config` uses; `None` if clients are not asked for a certificate.
     trust: Option<Arc<Trust>>,
     key_blocks_max: u64,
 }
@@ -163,13 +163,14 @@ impl Acceptor {
         trust.verify_client_cert(own, issuers, UnixTime::now()).is_ok()
     }
 
-    /// Lowers the data limit per key that [`Acceptor::new`] sets, for tests.
+    /// For tests: lowers the limit on the amount of data that one TLS 1.2 key may encrypt. [`Acceptor::new`] sets the
+    /// default.
     #[cfg(test)]
     pub(crate) fn with_key_blocks_max(self, key_blocks_max: u64) -> Self {
         Self { key_blocks_max, ..self }
     }
 
-    /// The rustls configuration, for servers that do their own I/O.
+    /// The rustls configuration, for callers that run the TLS connection themselves, such as the HTTP server.
     pub fn config(&self) -> Arc<ServerConfig> {
         self.config.clone()
     }

@@ -16,9 +16,9 @@ const FOREVER: i64 = 253_402_300_799;
 /// The fields of a certificate, borrowed from its encoding.
 #[derive(Clone, Copy, Debug)]
 pub struct Certificate<'a> {
-    /// The signed part (`tbsCertificate`).
+    /// The bytes that the issuer's signature covers (`tbsCertificate`).
     pub signed: &'a [u8],
-    /// 1, 2 or 3.
+    /// The X.509 version: 1, 2 or 3.
     pub version: u32,
     /// The issuer's name, as a complete DER sequence.
     pub issuer: &'a [u8],
@@ -28,9 +28,9 @@ pub struct Certificate<'a> {
     pub valid: (i64, i64),
     /// The public key and its algorithm, as a complete DER sequence.
     pub key_info: &'a [u8],
-    /// The key's algorithm, without the tag and length of its sequence.
+    /// The public key's algorithm, as the contents of a DER sequence, without the tag and length.
     pub key_algorithm: &'a [u8],
-    /// The key.
+    /// The public key, without its algorithm.
     pub key: &'a [u8],
     /// The CA flag of the basic constraints; `None` without that extension.
     pub is_authority: Option<bool>,
@@ -111,7 +111,7 @@ impl<'a> Certificate<'a> {
         rfc_2253(self.subject)
     }
 
-    /// The common names in its subject.
+    /// The common names in the certificate's subject.
     ///
     /// # Errors
     /// If the subject is malformed.

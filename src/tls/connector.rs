@@ -26,7 +26,7 @@ use super::trust::Trust;
 /// Whether a server's certificate must match the host name that the client connects to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HostNames {
-    /// The name must match.
+    /// The certificate must be valid for the host name.
     Checked,
     /// Any name is accepted (`ssl.hostnameVerification=false`).
     Ignored,
@@ -46,8 +46,8 @@ impl fmt::Debug for Connector {
 }
 
 impl Connector {
-    /// Verifies servers against `trusted`, and presents `keys` if a server requests a certificate. `suites` restricts
-    /// the cipher suites, as for an [`Acceptor`](super::Acceptor).
+    /// Creates a connector that verifies servers against `trusted`, and presents `keys` if a server requests a
+    /// certificate. `suites` restricts the cipher suites, as for an [`Acceptor`](super::Acceptor).
     ///
     /// # Errors
     /// If a setting is missing or unusable.
@@ -141,7 +141,7 @@ impl ServerCertVerifier for Servers {
     }
 }
 
-/// Whether the certificate has this name (Apache's `ZKHostnameVerifier`).
+/// Fails unless the certificate is valid for the server name `name` (Apache's `ZKHostnameVerifier`).
 fn check_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<(), Error> {
     let parts = Certificate::parse(certificate).map_err(|_| Error::from(CertificateError::BadEncoding))?;
     let mut presented = Vec::new();

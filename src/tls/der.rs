@@ -4,7 +4,7 @@
 
 use thiserror::Error;
 
-/// The tags in use.
+/// The ASN.1 tags that this crate uses.
 pub mod tag {
     #![allow(missing_docs, reason = "ITU-T X.680's own names")]
     pub const BOOLEAN: u8 = 0x01;
@@ -38,7 +38,7 @@ pub mod tag {
 #[error("malformed DER: {0}")]
 pub struct DerError(pub &'static str);
 
-/// One item.
+/// One DER value, which consists of a tag, a length and contents.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Item<'a> {
     /// The item's type.
@@ -56,7 +56,7 @@ impl<'a> Item<'a> {
     }
 }
 
-/// A reader over consecutive items.
+/// A reader for consecutive DER-encoded items.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Der<'a>(pub &'a [u8]);
 
@@ -105,7 +105,7 @@ impl<'a> Der<'a> {
         if self.peek() == Some(tag) { self.any().map(Some) } else { Ok(None) }
     }
 
-    /// The items of the next sequence.
+    /// Reads the next item, which must be a SEQUENCE, and returns a reader for its contents.
     pub fn sequence(&mut self) -> Result<Self, DerError> {
         Ok(self.expect(tag::SEQUENCE)?.items())
     }

@@ -16,7 +16,7 @@ pub enum TlsError {
     /// The private key is invalid.
     #[error("its private key cannot be used: {0}")]
     Key(String),
-    /// The key's certificate is missing, invalid or for another key.
+    /// The key's certificate is missing, is invalid, or belongs to another key.
     #[error("its certificate cannot be used: {0}")]
     Certificate(String),
     /// The certificate at this position in the trust store is invalid.
@@ -25,7 +25,7 @@ pub enum TlsError {
     /// Client authentication is enabled, but the trust store is empty.
     #[error("client authentication is enabled, but no certificate is trusted")]
     NobodyTrusted,
-    /// A client's trust store is empty.
+    /// The trust store that a client uses to verify servers is empty.
     #[error("the trust store has no certificates")]
     NoServerTrusted,
     /// None of the configured versions is supported.

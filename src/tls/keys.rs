@@ -31,13 +31,13 @@ const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=4096;
 
 /// A private key and its certificate chain, leaf first.
 pub struct Identity {
-    /// PKCS#8, PKCS#1 or SEC1.
+    /// The private key, in PKCS#8, PKCS#1 or SEC1 format.
     pub key: PrivateKeyDer<'static>,
-    /// Not empty.
+    /// The certificate chain. It is never empty.
     pub chain: Vec<CertificateDer<'static>>,
 }
 
-/// Omits the key.
+/// Leaves the private key out of the debug output.
 impl fmt::Debug for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Identity(with {} certificates)", self.chain.len())
@@ -103,7 +103,8 @@ fn certified(Identity { key, chain }: Identity) -> Result<CertifiedKey, TlsError
     let stranger = || TlsError::Certificate("it belongs to another key".to_owned());
     let key = match ring::default_provider().key_provider.load_private_key(key) {
         Ok(key) => key,
-        // `with_public_key` added the certificate's public key to this EC key. Loading fails if they do not match.
+        // `with_public_key` added the certificate's public key to this EC private key. Loading fails if the two keys
+        // are not a pair.
         Err(_) if is_curve => return Err(stranger()),
         Err(error) => return Err(TlsError::Key(error.to_string())),
     };

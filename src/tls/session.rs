@@ -35,7 +35,8 @@ const BLOCK: u64 = 16;
 #[derive(Debug)]
 pub struct Session {
     tls: Connection,
-    /// Blocks that the session may still encrypt before it is [worn](Session::is_worn).
+    /// How many more AES blocks the session may encrypt before its key reaches the data limit (see
+    /// [`Session::is_worn`]).
     blocks_left: u64,
 }
 
@@ -44,7 +45,7 @@ pub struct Session {
 pub enum Taken {
     /// The peer may send more data.
     Open,
-    /// The peer has closed its side.
+    /// The peer has closed its side of the connection.
     Ended,
 }
 
@@ -62,7 +63,7 @@ impl Session {
     /// send.
     ///
     /// # Errors
-    /// If `host` cannot be the name in a certificate.
+    /// If host names are verified, and `host` is neither a valid DNS name nor an IP address.
     pub fn connect(connector: &Connector, host: &str) -> Result<Self, String> {
         let mut connection = ClientConnection::new(connector.config(), connector.name(host)?)
             .unwrap_or_else(|error| panic!("a configuration that was accepted cannot be used: {error}"));
@@ -87,7 +88,7 @@ impl Session {
     /// returns the alert for the peer, and the session is unusable.
     ///
     /// # Errors
-    /// A message for the operator.
+    /// If the bytes cannot be processed as TLS. The error is a message for the operator.
     pub fn take(&mut self, mut sealed: &[u8], opened: &mut Vec<u8>) -> Result<Taken, String> {
         while !sealed.is_empty() {
             let len = self.tls.read_tls(&mut sealed).map_err(|error| error.to_string())?;
@@ -123,14 +124,14 @@ impl Session {
         self.tls.wants_write()
     }
 
-    /// Appends the records to send: sealed data, handshake messages and alerts.
+    /// Appends the TLS records that are ready to send to `sealed`: encrypted data, handshake messages and alerts.
     pub fn unsent(&mut self, sealed: &mut Vec<u8>) {
         while self.tls.wants_write() {
             self.tls.write_tls(sealed).expect("writing to a Vec cannot fail");
         }
     }
 
-    /// Appends the remaining records and `close_notify`.
+    /// Appends the unsent TLS records and a `close_notify` alert to `sealed`.
     pub fn end(&mut self, sealed: &mut Vec<u8>) {
         self.tls.send_close_notify();
         self.unsent(sealed);

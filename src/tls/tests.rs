@@ -43,7 +43,8 @@ fn acceptor(client_auth: ClientAuth, protocols: &[Protocol]) -> Acceptor {
     Acceptor::new(keys, certificates("trust.pem"), client_auth, protocols, None).expect("good stores")
 }
 
-/// Trusts every server. Also presents any certificate that it is given, even one that rustls would refuse to use.
+/// A TLS client policy that trusts every server. It presents the given client certificate, even one that rustls would
+/// refuse to use.
 #[derive(Debug)]
 struct Anybody(Option<Arc<CertifiedKey>>);
 
@@ -376,7 +377,7 @@ fn the_key_usage_limit_counts_encrypted_blocks_instead_of_records() {
         assert!(!server.is_worn(), "{protocol:?}: two blocks each");
         server.seal(&[0; 16 * 1000]);
         assert_eq!(server.is_worn(), protocol == Protocol::Tls12);
-        // Even after the key has reached its limit, the server can send its remaining output.
+        // Even after the key has reached its usage limit, the server can send its remaining output.
         server.unsent(&mut sealed);
         server.seal(b"the last answer");
         assert!(server.has_output());

@@ -29,7 +29,7 @@ pub struct Trust {
     certificates: Vec<CertificateDer<'static>>,
     /// The certificates that may sign others.
     roots: Arc<RootCertStore>,
-    /// The verifier for version 3 certificates. `None` if the trust store holds no CA.
+    /// The verifier for X.509 version 3 certificates. `None` if the trust store holds no CA.
     chains: Option<Arc<dyn ClientCertVerifier>>,
     hints: Vec<DistinguishedName>,
     algorithms: WebPkiSupportedAlgorithms,

@@ -1,7 +1,7 @@
 //! A sorted index of an ACL, so that a permission check needs a binary search per identity instead of a scan.
 //!
-//! Clients may store ACLs with tens of thousands of entries, and an ACL is checked again for every operation of a
-//! `multi` and for every watch event.
+//! A scan would be too slow: clients may store ACLs with tens of thousands of entries. An ACL is also checked again for
+//! every operation of a `multi` and for every watch event.
 
 use super::ip_range::IpRange;
 use crate::wire::acl::{AclList, Perms};
@@ -55,7 +55,8 @@ impl AclIndex {
         self.named.len()
     }
 
-    /// The sorted ids of a scheme other than `ip`, with their permissions.
+    /// The ids of `scheme` in sorted order, with their permissions. Not for the `ip` scheme, which is indexed
+    /// separately.
     pub(super) fn names<'l>(&self, list: &'l AclList<'_>, scheme: &str) -> impl Iterator<Item = (&'l [u8], Perms)> {
         let from = self.named.partition_point(|(at, _)| list.name_at(*at).0 < scheme.as_bytes());
         let named = self.named[from..].iter().map(|(at, perms)| (list.name_at(*at), *perms));

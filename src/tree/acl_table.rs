@@ -41,7 +41,7 @@ pub struct AclEntry {
 }
 
 impl AclEntry {
-    /// Indexes an ACL.
+    /// Precomputes the data for permission checks against `list`.
     pub fn new(list: AclList<'static>) -> Self {
         let index = AclIndex::new(&list);
         let Id { scheme, id } = Id::anyone();
@@ -59,7 +59,7 @@ impl AclEntry {
         self.index.of_scheme(&self.list, scheme)
     }
 
-    /// The number of distinct ids in schemes other than `ip`.
+    /// The number of distinct identities in this ACL, not counting those of the `ip` scheme.
     pub const fn names_len(&self) -> usize {
         self.index.names_len()
     }
@@ -133,7 +133,7 @@ impl AclTable {
             .unwrap_or_else(|| panic!("{id:?} is not an ACL of this version"))
     }
 
-    /// All ACLs except the open one, which has no slot in the table.
+    /// All ACLs except the open ACL (all permissions for `world:anyone`), which has no slot in the table.
     pub(super) fn iter(&self) -> impl Iterator<Item = (AclId, &Arc<AclEntry>)> {
         self.chunks
             .iter()
@@ -156,8 +156,8 @@ impl AclTable {
 /// the `AclTable` of each version.
 #[derive(Default)]
 pub(super) struct Interner {
-    /// An ordered map, because clients choose the ACLs and could provoke collisions in a hash map. There are few ACLs,
-    /// so it is fast enough.
+    /// The id of each ACL. This is an ordered map, because clients choose the ACLs and could provoke collisions in a
+    /// hash map. There are few ACLs, so an ordered map is fast enough.
     ids: BTreeMap<ByList, AclId>,
     /// The number of znodes per ACL id. Zero means that the id is free.
     uses: Vec<u64>,

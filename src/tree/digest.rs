@@ -34,7 +34,7 @@ pub(super) fn prefix_crc(path: &str, data: Option<&[u8]>) -> u32 {
     hasher.finalize()
 }
 
-/// A znode's digest from the CRC over its path and data.
+/// Computes a znode's digest from its stat and from `prefix_crc`, the CRC of its path and data.
 pub(super) fn node_digest(prefix_crc: u32, stat: &StatPersisted) -> u32 {
     let mut bytes = [0; 60];
     let (longs, rest) = bytes.split_at_mut(40);
@@ -55,9 +55,9 @@ pub(super) fn node_digest(prefix_crc: u32, stat: &StatPersisted) -> u32 {
 /// The digest of the tree immediately after a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ZxidDigest {
-    /// The transaction.
+    /// The zxid of the transaction.
     pub zxid: Zxid,
-    /// The sum over all znodes.
+    /// The sum of the digests of all znodes.
     pub digest: u64,
 }
 
@@ -83,7 +83,7 @@ impl History {
         }
     }
 
-    /// Oldest first.
+    /// The digest samples, oldest first.
     pub(super) fn iter(&self) -> impl Iterator<Item = ZxidDigest> {
         self.0.iter().copied()
     }

@@ -7,7 +7,7 @@
 //! anything else            the session that owns an ephemeral znode
 //! ```
 
-/// The owner that marks a container.
+/// The `ephemeralOwner` value that marks a znode as a container.
 pub const CONTAINER_OWNER: i64 = i64::MIN;
 /// The longest TTL, in milliseconds (about 34 years).
 pub const TTL_MAX_MS: i64 = 0xff_ffff_ffff;
@@ -21,7 +21,8 @@ const FEATURE_MASK: i64 = 0xffff << 40;
 /// must use the same values.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct OwnerOptions {
-    /// `extendedTypesEnabled`: enables TTL znodes. If disabled, a TTL owner is interpreted as a session id.
+    /// Whether TTL znodes are enabled (`extendedTypesEnabled`). If not, an `ephemeralOwner` value that encodes a TTL is
+    /// interpreted as a session id.
     pub extended_types: bool,
     /// `emulate353TTLNodes`: with extended types, every negative owner except the container marker is read as a TTL.
     pub emulate_353: bool,
@@ -33,11 +34,11 @@ pub struct OwnerOptions {
 pub enum OwnerKind {
     /// Persistent (Apache: `VOID`).
     Persistent,
-    /// Ephemeral (Apache: `NORMAL`).
+    /// A znode that is deleted when its session ends. Apache calls this type `NORMAL`.
     Ephemeral,
-    /// A container.
+    /// A container znode, which the server deletes after its last child is deleted.
     Container,
-    /// Has a TTL.
+    /// A znode with a time to live (TTL).
     Ttl,
 }
 

@@ -6,7 +6,7 @@ pub struct IpRange {
     /// The address length in bytes: 4 or 16.
     len: usize,
     bits: u32,
-    /// All bits after the first `bits` are zero.
+    /// The network address. Only its first `bits` bits are significant, and the rest are zero.
     address: [u8; 16],
 }
 

@@ -61,9 +61,9 @@ pub struct Part {
 /// A run of consecutive child names that have the same parent.
 struct Siblings {
     parent_hash: u64,
-    /// The path of one of these children.
+    /// The path of any one of these children. The parent's path is derived from it.
     path: SharedStr,
-    /// `from..to` is the index range of these children in the part's `names`.
+    /// `from..to` is the index range of these children in `Part::names`.
     from: usize,
     to: usize,
     usage: Usage,
@@ -90,12 +90,12 @@ impl Part {
         }
     }
 
-    /// How many znodes are in it.
+    /// The number of znodes added so far.
     pub fn len(&self) -> usize {
         self.znodes.len()
     }
 
-    /// Whether the part has no znodes.
+    /// Whether no znodes have been added.
     pub fn is_empty(&self) -> bool {
         self.znodes.is_empty()
     }
@@ -106,7 +106,8 @@ impl Part {
         self.names.reserve(znodes);
     }
 
-    /// Adds a znode. "" also means the root, as in Apache's snapshots. `acl` must come from [`Loader::insert_acl`].
+    /// Adds a znode. An empty `path` means the root, as in Apache's snapshots. `acl` must come from
+    /// [`Loader::insert_acl`].
     pub fn add(&mut self, path: &str, data: Option<&[u8]>, acl: AclId, stat: StatPersisted) {
         let path = if path.is_empty() { "/" } else { path };
         let znode = Znode::new(path.into(), data.map(SharedBytes::from), acl, stat, &self.options);
@@ -177,7 +178,7 @@ impl Loader {
         Self { tree: Tree::without_znodes(options), part: Part::new(&options) }
     }
 
-    /// Creates an empty part, which any thread can fill.
+    /// Creates an empty `Part`, in which a loading thread collects its share of the znodes.
     pub fn part(&self) -> Part {
         Part::new(&self.tree.options)
     }
@@ -193,7 +194,7 @@ impl Loader {
         self.tree.acls.intern(&mut self.tree.head.acls, list)
     }
 
-    /// Adds a part. After an error the loader must be discarded.
+    /// Adds the znodes of `part` to the tree being loaded. After an error, the loader must be discarded.
     pub fn insert_part(&mut self, part: Part) -> Result<(), LoadError> {
         if let Some((_, (_, path))) = part.lists.iter().find(|(list, _)| !self.tree.acls.is_known(**list)) {
             return Err(LoadError::UnknownAcl(path.clone()));
@@ -214,7 +215,8 @@ impl Loader {
         })
     }
 
-    /// Like [`Loader::finish_load`], but `both` can run the work on two threads.
+    /// Like [`Loader::finish_load`], but splits the work into two closures and passes them to `both`, which may run
+    /// them in parallel.
     pub fn finish_load_by(self, zxid: Zxid, both: Both<'_>) -> Result<Tree, LoadError> {
         let Self { mut tree, part } = self;
         let Part { znodes, mut names, mut siblings, digest, data_size, lists, owned, pathless, .. } = part;
@@ -294,7 +296,8 @@ fn raise_families(names: &mut Leaves<ChildName>, siblings: &mut [Siblings]) -> V
     siblings.sort_unstable_by_key(|some| some.parent_hash);
     let (mut families, mut scratch) = (Vec::new(), Scratch::default());
     for of_hash in siblings.chunk_by_mut(|one, other| one.parent_hash == other.parent_hash) {
-        // These runs of siblings all have the same parent, unless the hashes of different parents collide.
+        // The sibling groups in `of_hash` have the same parent hash. They also have the same parent, unless hashes
+        // collide.
         let (first, others) = of_hash.split_first().expect("a chunk is not empty");
         let is_mixed = others.iter().any(|some| some.parent() != first.parent());
         if is_mixed {

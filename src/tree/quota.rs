@@ -14,10 +14,11 @@ use super::map::PrefixHasher;
 pub const QUOTA_ROOT: &str = "/zookeeper/quota";
 /// The name of a znode that holds limits.
 pub const LIMITS_NAME: &str = "zookeeper_limits";
-/// The name of a znode that holds usage.
+/// The name of the znode that records the current usage of a subtree with a quota.
 pub const STATS_NAME: &str = "zookeeper_stats";
 
-/// The maximum number of bytes that are parsed. Apache writes up to 125 bytes, but clients may write more.
+/// The maximum number of bytes that are parsed from a quota znode's data. Apache writes up to 125 bytes, but clients
+/// may write more.
 const TEXT_LEN_MAX: usize = 512;
 
 /// The path of the znode that holds the limits for `path`.
@@ -44,11 +45,11 @@ pub struct StatsTrack<'a> {
     pub count: Option<i64>,
     /// `bytes`: the total data size. In a limits znode, this is the soft limit.
     pub bytes: Option<i64>,
-    /// `countHardLimit`.
+    /// `countHardLimit`: the hard limit on the number of znodes.
     pub count_hard_limit: Option<i64>,
-    /// `byteHardLimit`.
+    /// The hard limit on the total data size (`byteHardLimit`).
     pub byte_hard_limit: Option<i64>,
-    /// Unknown pairs, preserved unchanged.
+    /// Numbers with unknown names. They are preserved unchanged.
     others: BTreeMap<Cow<'a, str>, i64>,
 }
 
@@ -61,8 +62,9 @@ impl<'a> StatsTrack<'a> {
     /// Parses `count=4,bytes=5=;countHardLimit=10;byteHardLimit=10`. Clients can write anything here, so malformed
     /// pairs are skipped (Apache throws an exception).
     ///
-    /// Only the first pairs of an overlong text are read, because every write below a quota parses this text and must
-    /// stay fast. The usage is not lost, because Apache writes it in the first pairs.
+    /// If the text is very long, only its first pairs are read. Every write in a subtree with a quota parses this text,
+    /// so parsing must stay fast. The usage values (`count` and `bytes`) are still read, because Apache writes them
+    /// first.
     pub fn parse(data: &'a [u8]) -> Self {
         let mut track = Self::default();
         let Ok(text) = std::str::from_utf8(first_pairs(data)) else { return track };
@@ -89,7 +91,7 @@ impl<'a> StatsTrack<'a> {
     }
 }
 
-/// The pairs that end within [`TEXT_LEN_MAX`].
+/// Shortens `data` to the `key=value` pairs that fit completely in its first [`TEXT_LEN_MAX`] bytes.
 fn first_pairs(data: &[u8]) -> &[u8] {
     if data.len() <= TEXT_LEN_MAX {
         return data;

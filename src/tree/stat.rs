@@ -6,9 +6,9 @@ use crate::time::WallTime;
 /// A znode's stat in its stored form (Apache's `StatPersisted`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct StatPersisted {
-    /// The transaction that created it.
+    /// The transaction that created the znode.
     pub czxid: Zxid,
-    /// The transaction that last changed its data.
+    /// The zxid of the last change to the znode's data.
     pub mzxid: Zxid,
     /// When it was created.
     pub ctime: WallTime,
@@ -16,7 +16,7 @@ pub struct StatPersisted {
     pub mtime: WallTime,
     /// The transaction that last added or removed a child.
     pub pzxid: Zxid,
-    /// The session of an ephemeral, or a special value described in [`super::ephemeral_type`].
+    /// The session that owns an ephemeral znode, or a special value described in [`super::ephemeral_type`].
     pub ephemeral_owner: i64,
     /// The number of changes to its data.
     pub version: i32,

@@ -40,7 +40,8 @@ impl Usage {
         Self { znodes: 1, bytes: bytes as u64, weight: weight(path) }
     }
 
-    /// Adds two usages. The addition wraps around, because a total can be negative in the middle of a rewind.
+    /// Adds two usages. The addition wraps around, because a total can be negative for a moment while changes are being
+    /// undone.
     pub(super) const fn plus(self, other: Self) -> Self {
         Self {
             znodes: self.znodes.wrapping_add(other.znodes),
@@ -66,7 +67,7 @@ impl Usage {
 /// be assigned to another znode.
 #[derive(Clone, Copy, Default)]
 struct Total {
-    /// The total of the znode's parent.
+    /// Identifies the `Total` that belongs to the znode's parent.
     above: SubtreeId,
     usage: Usage,
 }
@@ -102,8 +103,8 @@ impl Subtrees {
         }
     }
 
-    /// Adds the `usage` of new children to the totals of all their ancestors. `parent` identifies the total of their
-    /// parent.
+    /// Adds the `usage` of newly created znodes to the totals of all their ancestors. `parent` is the subtree of their
+    /// common parent.
     pub(super) fn add(&mut self, parent: SubtreeId, usage: Usage) {
         let mut lowest_large = None;
         self.update(parent, |subtree, total| {
@@ -113,8 +114,8 @@ impl Subtrees {
         self.mark(lowest_large);
     }
 
-    /// Subtracts the usage of a removed znode, which had no children, from the totals of all its ancestors. `parent` is
-    /// the total of its parent. That total is freed if the parent has no children left.
+    /// Subtracts the usage of a removed znode, which had no children, from the totals of all its ancestors. `parent`
+    /// identifies the entry that holds the parent's total. That entry is freed if the parent has no children left.
     pub(super) fn remove(&mut self, parent: SubtreeId, znode: Usage) {
         let mut lowest_large = None;
         self.update(parent, |subtree, total| {
@@ -131,9 +132,9 @@ impl Subtrees {
         self.outdated.extend(outdated.filter(|subtree| self.outdated.last() != Some(subtree)));
     }
 
-    /// Copies the descendant counts that [`Self::add`] and [`Self::remove`] have changed into the view, for large
-    /// subtrees only. Call it once per transaction, not once per znode: a transaction can change many znodes, and each
-    /// may have thousands of ancestors with large subtrees.
+    /// Updates the view's descendant counts of large subtrees with the changes made by [`Self::add`] and
+    /// [`Self::remove`]. Call it once per transaction, not once per znode. A transaction can change many znodes, and
+    /// each may have thousands of ancestors with large subtrees.
     #[inline]
     pub(super) fn publish(&mut self, large: &mut Map<Descendants>, heap: &mut Heap) {
         while let Some(outdated) = self.outdated.pop() {
@@ -147,7 +148,8 @@ impl Subtrees {
             let count = usage.znodes;
             match large.get_mut(heap, &subtree) {
                 _ if !usage.is_large() => _ = large.remove(heap, &subtree),
-                // If this count already matches, so do the ancestors': they were updated, or the changes cancel out.
+                // This count is already correct, so the ancestors' counts are too: either they were updated, or the
+                // changes cancel out.
                 Some(known) if known.count == count => return,
                 Some(known) => known.count = count,
                 None => _ = large.insert(heap, Descendants { subtree, count }),
@@ -180,7 +182,8 @@ impl Subtrees {
         for znode in gone {
             self.shift(head, znode.path(), usage(znode).negated());
         }
-        // Restore the parent links first: since `was`, a total may have been reused for a znode with another parent.
+        // Restore the parent links first. After the state `was`, a slot in `totals` may have been reused for a znode
+        // with a different parent.
         for znode in &back {
             self.link(was, znode.children.subtree(), znode.path());
         }
@@ -197,7 +200,7 @@ impl Subtrees {
         self.update(subtree_around(view, path), |_, total| total.usage = total.usage.plus(change));
     }
 
-    /// Passes the total of `subtree` and all totals above it to `change`.
+    /// Calls `change` on the total of `subtree`, and then on the total of each enclosing subtree.
     fn update(&mut self, mut subtree: SubtreeId, mut change: impl FnMut(SubtreeId, &mut Total)) {
         while let Some(total) = self.totals.get_mut(subtree.index()) {
             change(subtree, total);
@@ -206,7 +209,8 @@ impl Subtrees {
     }
 }
 
-/// The total of the parent of `path`.
+/// Returns the id of the subtree total that belongs to the parent of `path`, or `SubtreeId::NONE` if the parent has no
+/// total.
 fn subtree_around(view: &View, path: &str) -> SubtreeId {
     let parent = split_path(path).map(|(parent, _)| parent).filter(|parent| *parent != "/");
     parent.and_then(|parent| view.znode(parent)).map_or(SubtreeId::NONE, |parent| parent.children.subtree())
@@ -214,7 +218,7 @@ fn subtree_around(view: &View, path: &str) -> SubtreeId {
 
 #[cfg(test)]
 impl Subtrees {
-    /// The number of totals in use.
+    /// The number of subtrees whose totals are currently stored.
     pub(super) fn len(&self) -> usize {
         self.totals.len() - self.unused.len()
     }

@@ -1,4 +1,4 @@
-//! Checks whether one tree state can be a successor of another.
+//! Checks whether one state of the tree can have evolved from another.
 
 use super::View;
 use super::znode::Znode;
@@ -7,18 +7,19 @@ use crate::time::WallTime;
 /// The data that would be lost by replacing the current state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
-    /// The path of a znode that is missing or outdated in the replacement.
+    /// The path of a znode that is missing or outdated in the state that would replace the current one.
     pub path: String,
     /// The number of znodes in the current state, excluding ephemeral and system znodes.
     pub znodes: usize,
-    /// How many of those also exist in the replacement.
+    /// How many of the znodes counted in `znodes` also exist in the replacement.
     pub survivors: usize,
-    /// When the oldest of those znodes was created.
+    /// The creation time of the oldest znode counted in `znodes`.
     pub oldest: WallTime,
 }
 
 impl View {
-    /// What would be lost if `other` replaced this state; `None` if `other` can be a later state of the same history.
+    /// Returns the data that would be lost if `other` replaced this state. Returns `None` if `other` could be a later
+    /// state of the same history.
     ///
     /// A znode is identified by its path, czxid and ctime. In a later state of the same history, each znode of this
     /// state either still exists and is at least as new, or has been deleted. A deletion must show in the parent's
@@ -36,7 +37,8 @@ impl View {
             survivors += usize::from(later.is_some());
             let is_explained = match later {
                 Some(later) => is_later(znode, later),
-                // A deletion must have raised the parent's pzxid. A missing parent is checked in its own iteration.
+                // The znode is missing from `other`, so its deletion must have raised the parent's pzxid. If the parent
+                // is missing too, the loop checks the parent separately.
                 None => other.znode(parent(znode)).is_none_or(|parent| parent.persisted().pzxid > self.zxid()),
             };
             if !is_explained {

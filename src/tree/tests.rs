@@ -35,7 +35,7 @@ fn events(changes: &[Change]) -> Vec<String> {
     changes.iter().map(|change| format!("{:?} {} {:?}", change.event, change.path, change.tables)).collect()
 }
 
-/// Recomputes the total of every subtree from the znodes, and checks that it matches.
+/// Recomputes the total of every subtree from the znodes, and checks that it equals the stored total.
 fn check_totals(tree: &Tree) {
     let mut totals: BTreeMap<&str, (u32, u64)> = BTreeMap::new();
     let mut weights: BTreeMap<&str, u64> = BTreeMap::new();
@@ -60,7 +60,7 @@ fn check_totals(tree: &Tree) {
     }
 }
 
-/// Recomputes a view's indexes and totals from its znodes, and checks that they match.
+/// Recomputes a view's indexes and totals from its znodes, and checks that they equal the stored ones.
 fn check(view: &View) {
     let znodes: BTreeMap<&str, &Znode> = view.iter().map(|znode| (&**znode.path(), znode)).collect();
     assert_eq!(znodes.len() + 1, view.node_count());

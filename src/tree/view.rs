@@ -1,4 +1,5 @@
-//! Read access to one state of the tree: the writer's head or an immutable version.
+//! Read access to one state of the tree: either the state that the writer is modifying (the head) or an immutable
+//! version.
 
 use std::cmp::Reverse;
 use std::ops::Deref;
@@ -19,7 +20,7 @@ pub struct View {
     pub(super) containers: Map<Listed>,
     pub(super) ttls: Map<Listed>,
     pub(super) acls: AclTable,
-    /// The znodes that have a quota.
+    /// The number of descendants in each [large](super::subtrees::LARGE) subtree.
     pub(super) quotas: Map<Listed>,
     /// The counts of the [large](super::subtrees::LARGE) subtrees.
     pub(super) large: Map<Descendants>,
@@ -49,7 +50,8 @@ impl View {
         }
     }
 
-    /// Returns a second handle to the same state. The caller may read it only while it holds a pin of this version.
+    /// Returns a second handle to the same state. The caller may read through it only while holding a `Pin` of this
+    /// version, which keeps the version's map nodes from being freed.
     pub(super) fn share(&self) -> Self {
         Self {
             nodes: self.nodes.share(),
@@ -137,7 +139,7 @@ impl View {
         self.session_key
     }
 
-    /// Whether new sessions get passwords derived from the key.
+    /// Whether the passwords of new sessions are derived from the replicated session key.
     pub fn uses_session_key(&self) -> bool {
         self.session_key.is_some_and(|key| key.stage == KeyStage::InUse)
     }
@@ -172,8 +174,9 @@ impl View {
         self.ttls.iter().map(|listed| &listed.0)
     }
 
-    /// The deepest znode with a quota at `path` or above it. Its limits and its usage are the data of
-    /// [`limits_path`](super::quota::limits_path) and [`stats_path`](super::quota::stats_path).
+    /// The nearest znode that has a quota, among `path` and its ancestors. The quota's limits are stored in the znode
+    /// at [`limits_path`](super::quota::limits_path), and its usage in the znode at
+    /// [`stats_path`](super::quota::stats_path).
     pub fn quota_for<'a>(&self, path: &'a str) -> Option<&'a str> {
         if self.quotas.is_empty() {
             return None;
@@ -187,7 +190,7 @@ impl View {
         self.quotas.iter().map(|listed| &*listed.0)
     }
 
-    /// The number of descendants of a path. Visits a few thousand znodes at most, however large the subtree is.
+    /// The number of descendants of a path. Visits at most a few thousand znodes, even in a very large subtree.
     pub fn all_children_number(&self, path: &str) -> usize {
         if path == "/" {
             return self.nodes.len() - 1;
@@ -233,8 +236,8 @@ impl Version {
         &self.0.pin
     }
 
-    /// Returns the version's pin if this is the only handle to the version. In that case no other reader exists or can
-    /// appear, so the caller may release parts of the version early.
+    /// Returns the `Pin` that keeps this version's nodes alive, but only if `self` is the only handle to the version.
+    /// No other reader can then exist or appear, so the caller may release some of the nodes early.
     fn sole_pin(&mut self) -> Option<&Pin> {
         Arc::get_mut(&mut self.0).map(|pinned| &pinned.pin)
     }
@@ -303,7 +306,7 @@ pub struct Descent {
 }
 
 impl Descent {
-    /// Starts at the root.
+    /// Starts a walk of `version` at the root.
     pub fn new(version: Version) -> Self {
         Self { parents: None, rest: Walk::new(version) }
     }

@@ -29,9 +29,9 @@ use crate::wire::stat::Stat;
 use crate::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
 use crate::wire::watch_event::EventType;
 
-/// Limits the work of freeing memory at the end of each batch. The tree then examines the map nodes that edits have
-/// replaced, and frees those that no version needs. It examines at most `RECLAIM_MIN + 2 * n` nodes, where `n` is the
-/// number of nodes that the batch has replaced. This minimum takes about 0.1 ms.
+/// The base number of map nodes that the tree may examine when it frees memory at the end of a batch. The tree examines
+/// nodes that edits have replaced, and frees those that no version needs. If the batch has replaced `n` nodes, the tree
+/// examines at most `RECLAIM_MIN + 2 * n`. Examining `RECLAIM_MIN` nodes takes about 0.1 ms.
 const RECLAIM_MIN: usize = 1024;
 
 const ROOT: &str = "/";
@@ -46,7 +46,7 @@ pub struct Options {
     pub hash_seed: u64,
     /// `digest.enabled`: whether to keep the digest up to date.
     pub digest_enabled: bool,
-    /// How `ephemeralOwner` is read.
+    /// The settings that decide how a znode's `ephemeralOwner` is interpreted.
     pub owners: OwnerOptions,
 }
 
@@ -80,9 +80,10 @@ pub struct Applied {
 pub struct AppliedSub {
     /// The operation's type. If the multi failed, this is [`OpCode::ERROR`] for all of its operations.
     pub op: OpCode,
-    /// As in [`Applied`].
+    /// OK, or the reason why the operation failed. See `err` in [`Applied`].
     pub err: ErrorCode,
-    /// As in [`Applied`], but also set for create, because the client may have sent create2.
+    /// The znode's resulting stat, as in [`Applied`]. Here it is also set for a plain create, because the client may
+    /// have sent create2, whose reply includes the stat.
     pub stat: Option<Stat>,
 }
 
@@ -93,7 +94,7 @@ pub enum Tables {
     Data,
     /// Watches set by getChildren, and non-recursive persistent watches.
     Child,
-    /// Data watches first, then the child watches of watchers not yet notified.
+    /// Data watches fire first. Child watches follow, but only for watchers that were not notified yet.
     DataThenChild,
 }
 
@@ -102,15 +103,15 @@ pub enum Tables {
 pub struct Change {
     /// What happened.
     pub event: EventType,
-    /// The affected znode.
+    /// The path of the affected znode.
     pub path: SharedStr,
-    /// The transaction that caused it.
+    /// The transaction that caused the change.
     pub zxid: Zxid,
     /// The ACL that must grant READ to the watcher: the znode's own, or the parent's for a change of children.
     pub acl: Arc<AclEntry>,
     /// The watches to trigger.
     pub tables: Tables,
-    /// Bytes of data that a create or setData wrote, for metrics. Otherwise 0.
+    /// Bytes of data that a create or setData wrote, or 0 for other operations. Used for metrics.
     pub data_len: u32,
     /// The session whose end deleted this ephemeral znode, for the audit log. Otherwise [`SessionId::NONE`].
     pub ended_session: SessionId,
@@ -206,7 +207,8 @@ impl Tree {
         self.head.ttls()
     }
 
-    /// Samples of the digest, the oldest first.
+    /// Earlier values of the tree digest with their zxids, oldest first. Operators use these samples to compare
+    /// servers.
     pub fn digest_history(&self) -> impl Iterator<Item = ZxidDigest> {
         self.history.iter()
     }
@@ -218,9 +220,9 @@ impl Tree {
 
     /// Ends a batch and returns a version of the current state.
     ///
-    /// Also frees replaced map nodes that no version needs. To keep up with the writes, the call may examine more nodes
-    /// than this batch has replaced. It still examines only a limited number. A finished snapshot may release very many
-    /// nodes, and freeing them all at once would cause a long pause.
+    /// Also frees replaced map nodes that no version needs. To keep up with the writes, the call examines up to
+    /// `RECLAIM_MIN` nodes plus twice the number that this batch has replaced. The limit prevents a long pause when a
+    /// finished snapshot releases very many nodes at once.
     pub fn create_version(&mut self) -> Version {
         let view = self.head.share();
         let version = Version::new(view, self.heap.cut());
@@ -275,7 +277,8 @@ impl Tree {
             let mut behind_error = false;
             for sub in subs {
                 if !is_of_multi(sub.op, &sub.txn) {
-                    // Invalid in a multi. Like Apache, skip the remaining operations and count the multi as applied.
+                    // This operation is not allowed in a multi. Like Apache, skip the rest and count the multi as
+                    // applied.
                     break;
                 }
                 behind_error |= sub.op == OpCode::ERROR;
@@ -324,7 +327,8 @@ impl Tree {
                 };
                 let stat = self.create(create, owner, zxid, time, changes);
                 if header.op == OpCode::CREATE && stat == Err(ErrorCode::NODE_EXISTS) {
-                    // A fuzzy snapshot may have this child but an older state of its parent, so update the parent.
+                    // Apache writes snapshots while the tree changes, so one may hold this child with an older state of
+                    // the parent. Update the parent.
                     self.raise_cversion(&create.path, create.parent_cversion, zxid);
                 }
                 stat.map(Some)
@@ -402,7 +406,8 @@ impl Tree {
     pub(super) fn delete(&mut self, path: &str, zxid: Zxid, changes: &mut Vec<Change>) -> Result<(), ErrorCode> {
         let (parent_path, name) = split_path(path).ok_or_else(|| no_such_child(path))?;
         let head = &mut self.head;
-        // Update the parent's pzxid even if the child is missing: a fuzzy snapshot may have an older parent.
+        // Update the parent's pzxid even if the child is missing. A fuzzy snapshot may lack the child and still contain
+        // the parent as it was before the delete.
         let parent = head.nodes.get_mut(&mut self.heap, parent_path).ok_or(ErrorCode::NO_NODE)?;
         if zxid > parent.persisted().pzxid {
             head.digest = head.digest.wrapping_sub(parent.digest());
@@ -555,8 +560,8 @@ impl Tree {
     }
 
     /// Removes all descendants of a znode that is being deleted. Such a znode can have children only while a log is
-    /// replayed over a fuzzy snapshot. The snapshot then holds a znode that was created later at the same path. Later
-    /// transactions in the log will create that znode and its children again.
+    /// replayed over a fuzzy snapshot. In that case the snapshot holds a newer znode, which was created at the same
+    /// path after this deletion. Later transactions in the log will create that znode and its children again.
     fn remove_below(&mut self, path: &SharedStr) {
         let mut below = Vec::new();
         self.head.descend(path, |znode| below.push(znode.path.clone()));
@@ -687,7 +692,8 @@ impl Drop for Tree {
     }
 }
 
-/// Sets a parent's cversion and pzxid for a child's creation, unless they already reflect a later one.
+/// Updates a parent's cversion and pzxid after a child was created. Does nothing unless the new cversion is higher than
+/// the parent's.
 fn raise(parent: &mut Znode, cversion: i32, zxid: Zxid) {
     let cversion = if cversion == -1 { parent.stat.cversion.wrapping_add(1) } else { cversion };
     if cversion > parent.stat.cversion {

@@ -17,7 +17,7 @@ use super::stat::{PackedStat, StatPersisted};
 use crate::ids::SessionId;
 use crate::wire::stat::Stat;
 
-/// A znode of some version.
+/// A znode as it exists in one version of the tree.
 #[derive(Debug)]
 pub struct Znode {
     pub(super) path: SharedStr,
@@ -43,7 +43,8 @@ impl Marks {
     const _ROOM: () = assert!(ACL_IDS_MAX <= Self::ACL, "the last value is reserved for the open ACL");
 
     fn new(acl: AclId, kind: OwnerKind, is_digested: bool) -> Self {
-        // Masking `AclId::OPEN` (`u32::MAX`) below sets all 29 ACL bits, which is the value reserved for the open ACL.
+        // `AclId::OPEN` is `u32::MAX`, so after the masking below it has all 29 ACL bits set. That value is reserved
+        // for the open ACL.
         let digested = if is_digested { Self::IS_DIGESTED } else { 0 };
         Self(acl.0 & Self::ACL | (kind as u32) << Self::KIND_SHIFT | digested)
     }
@@ -144,7 +145,7 @@ impl Znode {
         self.is_ephemeral().then_some(SessionId(self.stat.ephemeral_owner))
     }
 
-    /// Its TTL in milliseconds.
+    /// The znode's TTL in milliseconds, or `None` if it is not a TTL znode.
     pub fn ttl_ms(&self) -> Option<i64> {
         (self.kind() == OwnerKind::Ttl).then(|| ephemeral_type::ttl_of_owner(self.stat.ephemeral_owner))
     }
@@ -231,7 +232,7 @@ pub(super) fn split_path(path: &str) -> Option<(&str, &str)> {
     let slash = memrchr(b'/', path.as_bytes())?;
     let (parent, name) = (&path[..slash], &path[slash + 1..]);
     match (parent, name) {
-        // Reject an empty name. Also reject the parent "/", which would make "//a" a child of the root.
+        // Reject an empty name. Also reject a path such as "//a", which would otherwise become a child of the root.
         (_, "") | ("/", _) => None,
         ("", name) => Some(("/", name)),
         parent_and_name => Some(parent_and_name),
@@ -250,8 +251,8 @@ fn name_in(path: &str) -> &str {
 pub(super) struct SubtreeId(u32);
 
 impl SubtreeId {
-    /// Means that the znode has no total, as is the case for the root and for znodes without children. Its index is out
-    /// of range, so a lookup finds nothing.
+    /// The id of a znode that has no total, such as the root or a znode without children. This index is out of range,
+    /// so a lookup finds nothing.
     pub(super) const NONE: Self = Self(u32::MAX);
 
     pub(super) fn at(index: usize) -> Self {
@@ -437,7 +438,8 @@ impl Entry for Owner {
     }
 }
 
-/// The number of descendants of a znode whose subtree is too large for a reader to count by visiting it.
+/// The stored number of a znode's descendants. It is used if the subtree is too large for a reader to traverse and
+/// count.
 #[derive(Clone, Debug)]
 pub(super) struct Descendants {
     pub(super) subtree: SubtreeId,

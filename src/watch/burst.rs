@@ -1,9 +1,9 @@
 //! Fires the watches of many events together. Used for batches in which firing each event separately would take too
 //! long.
 //!
-//! [`WatchTable::fire`] visits every watcher of every event. A [`Burst`] first notes which events concern each watched
-//! path, as a bit set. It then visits each watcher of these paths once, and gives it all its events as one bit set. The
-//! result is the same as that of firing the events one by one.
+//! [`WatchTable::fire`] visits every watcher of every event. A [`Burst`] instead first records, for each watched path,
+//! a bit set of the events that concern the path. The burst then visits each watcher of these paths once, and gives the
+//! watcher all its events as one bit set. The result is the same as firing the events one by one.
 //!
 //! Often the same clients watch many paths, for example each child of a znode. Consecutive paths with identical watcher
 //! lists therefore form a *run*, and the burst visits only one list per run.
@@ -40,11 +40,12 @@ pub struct Burst {
     /// All events so far.
     events: Events,
     touched: Vec<Touched>,
-    /// For each path slot in `touched`, its index there.
+    /// Maps the slot of each touched path to the path's index in `touched`.
     by_slot: HashMap<PathSlot, usize, FixedState>,
     /// For each event in order, the indexes in `touched` of the watched paths that the event concerns.
     log: Vec<usize>,
-    /// For each watcher that [took its events early](Self::take): `events` and the length of `log` at that time.
+    /// For each watcher whose events were [taken](Self::take) before the burst fired: the value of `events` and the
+    /// length of `log` when they were last taken.
     early: HashMap<Watcher, (Events, usize), FixedState>,
     /// Scratch space for the events of each watcher. All zero between calls.
     heard: Vec<Events>,
@@ -54,7 +55,7 @@ pub struct Burst {
 #[derive(Debug)]
 struct Touched {
     slot: PathSlot,
-    /// The events on the path itself, for the data table and for the child table.
+    /// The events on the path itself. `data` holds those for data watches, and `child` those for child watches.
     data: Events,
     child: Events,
     /// The data events on descendants of the path. Only recursive watches receive them.
@@ -80,14 +81,14 @@ impl ByMode {
         self
     }
 
-    /// The events for a watcher with these modes.
+    /// The events that a watcher with these watch modes receives.
     fn heard_by(&self, modes: Modes) -> Events {
         self.0.iter().enumerate().fold(0, |all, (bit, events)| if modes >> bit & 1 == 1 { all | events } else { all })
     }
 }
 
 impl Touched {
-    /// The one-shot modes that these events use up.
+    /// The modes of the one-shot watches that these events trigger and thereby remove.
     fn spent(&self) -> Modes {
         (if self.data != 0 { DATA_ONCE } else { 0 }) | (if self.child != 0 { CHILD_ONCE } else { 0 })
     }
@@ -96,7 +97,7 @@ impl Touched {
 /// The result of a burst.
 #[derive(Debug, Default)]
 pub struct Fired {
-    /// Each watcher with the events that it has not taken yet. There is at least one event.
+    /// Each watcher with the events that it has not taken yet. Every listed watcher has at least one such event.
     pub watchers: Vec<(Watcher, Events)>,
     /// The number of watchers of each event. The counters are bit-sliced, so that one addition updates many events: bit
     /// `e` of `digits[n]` is bit `n` of the count for event `e`.
@@ -106,7 +107,8 @@ pub struct Fired {
 }
 
 impl Fired {
-    /// The number of watchers of the event at this position, including those that took it early.
+    /// The number of watchers of the event at position `at`. It includes watchers that took their events before the
+    /// burst ended.
     pub fn count(&self, at: usize) -> u64 {
         self.digits.iter().rev().fold(0, |count, digit| count << 1 | (digit >> at & 1) as u64)
     }
@@ -116,7 +118,8 @@ impl Fired {
         self.digits[1..].iter().fold(0, |shared, digit| shared | digit)
     }
 
-    /// Adds the events of each of `watchers` to its entry in `heard`. Returns the union of their modes.
+    /// For each watcher in `watchers`, adds the events that it must receive to its entry in `heard`. Returns the union
+    /// of the watchers' modes.
     #[inline(never)]
     fn collect(&mut self, watchers: &Watchers, by_mode: &ByMode, heard: &mut [Events]) -> Modes {
         self.steps += watchers.words().len();
@@ -136,7 +139,8 @@ impl Fired {
         all_modes
     }
 
-    /// Adds `events` to the entry in `heard` of each watcher in `words`, and lists the watchers whose entry was empty.
+    /// Adds `events` to each watcher's entry in `heard`. Each item of `words` encodes one watcher and its modes. If a
+    /// watcher's entry was empty, the watcher is also added to the list of watchers that have events.
     fn give(&mut self, events: Events, words: impl Iterator<Item = u32>, heard: &mut [Events]) {
         if events == 0 {
             return;
@@ -149,14 +153,15 @@ impl Fired {
         }
     }
 
-    /// This is a separate function so that the loop in [`Self::give`] keeps its values in registers.
+    /// Adds `watcher` to `watchers`. This is a separate function so that the compiler can keep the variables of the
+    /// loop in [`Self::give`] in registers.
     #[cold]
     #[inline(never)]
     fn list(&mut self, watcher: Watcher) {
         self.watchers.push((watcher, 0));
     }
 
-    /// Adds one to the count of each of `events`.
+    /// Increments the watcher count of every event in the bit set `events`.
     fn increment(&mut self, events: Events) {
         let mut carry = events;
         for digit in &mut self.digits {
@@ -174,7 +179,8 @@ impl Burst {
         self.events == Events::MAX
     }
 
-    /// Adds an event, without visiting its watchers. Returns false and adds nothing if it concerns no watched path.
+    /// Adds an event without visiting its watchers. Returns `false` and adds nothing if the event affects no watched
+    /// path.
     ///
     /// # Panics
     /// If the burst is full.
@@ -197,8 +203,9 @@ impl Burst {
         is_watched
     }
 
-    /// Notes `event` at the watched ancestors of `path`. The table is searched only up to the first ancestor that an
-    /// earlier event has reached. From there on, following that event's links is much faster.
+    /// Records `event` for each watched ancestor of `path`. The search in the table stops at the first ancestor that an
+    /// earlier event has reached. That event has already linked the remaining ancestors through `above`, and following
+    /// these links is much faster.
     fn add_to_ancestors(&mut self, table: &WatchTable, path: &str, event: Events) {
         let (mut previous, mut known) = (None::<usize>, None);
         for slot in table.paths.above(path) {
@@ -221,7 +228,8 @@ impl Burst {
         }
     }
 
-    /// Logs that the current event concerns the path in `slot`. Returns the path's index in `touched`.
+    /// Records in `self.log` that the current event concerns the path in `slot`. Returns the index of that path in
+    /// `touched`.
     fn touch(&mut self, slot: PathSlot) -> usize {
         let at = *self.by_slot.entry(slot).or_insert_with(|| {
             self.touched.push(Touched { slot, data: 0, child: 0, below: 0, above: None });
@@ -231,7 +239,8 @@ impl Burst {
         at
     }
 
-    /// Returns one watcher's events so far, without visiting other watchers. No later call returns them again.
+    /// Takes the events that this burst has collected for one watcher so far, without visiting other watchers. Later
+    /// calls do not return these events again.
     pub fn take(&mut self, table: &WatchTable, watcher: Watcher) -> Events {
         let Some(left) = table.left.get(watcher.0 as usize).filter(|left| left.live > 0) else { return 0 };
         let (taken, logged) = self.early.insert(watcher, (self.events, self.log.len())).unwrap_or_default();
@@ -239,7 +248,8 @@ impl Burst {
             let touched = &self.touched[*at];
             all | ByMode::default().with(touched).heard_by(table.paths.watchers(touched.slot).modes(watcher))
         };
-        // Search the shorter list: the watcher's own paths, or those with events since its last call. Both can be long.
+        // Search the shorter of two lists, because either can be long: the paths that this watcher watches, and the
+        // paths with events since the last `take` for this watcher.
         let (own, new) = (left.slots.as_slice(), &self.log[logged..]);
         let heard = if own.len() < new.len() {
             own.iter().filter_map(|slot| self.by_slot.get(&PathSlot(*slot))).fold(0, add)
@@ -300,7 +310,7 @@ mod tests {
         for path in ["/a".repeat(50), "/b".to_owned(), "/a".repeat(50)] {
             assert!(burst.add(&table, &path, Tables::Data));
         }
-        // Corrupt the log, so that `take` panics if it searches the log instead of the watcher's own paths.
+        // Corrupt `burst.log`, so that `take` panics if it searches that list instead of the watcher's own paths.
         burst.log.fill(usize::MAX);
         assert_eq!([burst.take(&table, Watcher(1)), burst.take(&table, Watcher(1))], [0b10, 0]);
     }

@@ -18,7 +18,7 @@ pub struct WatchCounts {
 }
 
 impl WatchCounts {
-    /// The watches of all kinds.
+    /// The total number of watches of all kinds.
     pub const fn total(&self) -> u64 {
         self.data + self.child + self.persistent + self.recursive
     }

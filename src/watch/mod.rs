@@ -55,7 +55,7 @@ pub enum WatchKind {
     Data,
     /// One-shot, on a znode's children.
     Child,
-    /// Persistent, on a znode's data and children.
+    /// A persistent watch on a znode's data and children.
     Persistent,
     /// Persistent, on a znode and all its descendants.
     PersistentRecursive,
@@ -68,11 +68,11 @@ pub enum WatcherType {
     Children,
     /// One-shot data and exist watches.
     Data,
-    /// Every kind.
+    /// Watches of any kind.
     Any,
-    /// Persistent ones.
+    /// Persistent watches that are not recursive.
     Persistent,
-    /// Persistent recursive ones.
+    /// Persistent recursive watches.
     PersistentRecursive,
 }
 
@@ -101,7 +101,7 @@ impl WatchKind {
     }
 }
 
-/// Which of Apache's tables an event concerns.
+/// Which watches an event fires: data watches, child watches or both. Apache keeps them in two separate tables.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Tables {
     /// Data watches: a znode was created or its data was set.
@@ -132,8 +132,8 @@ impl WatchKind {
             Self::Data => DATA_ONCE,
             Self::Child => CHILD_ONCE,
             Self::Persistent => DATA_PERSISTENT | CHILD_PERSISTENT,
-            // Not in the child table: a recursive watcher gets an event for each znode, so NodeChildrenChanged would be
-            // redundant.
+            // A recursive watch needs no entry in the child watch table. It gets an event for each znode, so
+            // NodeChildrenChanged would be redundant.
             Self::PersistentRecursive => DATA_RECURSIVE,
         }
     }
@@ -158,17 +158,19 @@ pub struct WatchSummary {
     pub watchers: usize,
     /// Paths that are watched.
     pub paths: usize,
-    /// Pairs of watcher and path.
+    /// The number of watches. Each pair of a watcher and a path counts as one.
     pub watches: usize,
 }
 
-/// Path bytes up to this length do not count towards the limits. Real paths have a few hundred bytes at most.
+/// The number of bytes at the start of each path that do not count towards the two limits below. Real paths have a few
+/// hundred bytes at most.
 pub const SHORT_PATH_BYTES: usize = 1024;
 
-/// The limit per watcher on path bytes beyond [`SHORT_PATH_BYTES`]. Enough for eight requests of maximum size.
+/// Limits the bytes of long paths that one watcher may watch. Of each path, only the bytes beyond [`SHORT_PATH_BYTES`]
+/// count. The limit is enough for eight requests of maximum size.
 pub const LONG_BYTES_MAX: usize = 8 << 20;
 
-/// The corresponding limit for all watchers of a table together.
+/// Like `LONG_BYTES_MAX`, but limits the total over all watchers of a table.
 pub const ALL_LONG_BYTES_MAX: usize = 64 << 20;
 
 /// The bytes of a path that count towards the limits.
@@ -185,9 +187,10 @@ pub struct WatchTable {
     data_watches: usize,
     child_watches: usize,
     recursive_watches: usize,
-    /// The long path bytes of all watchers.
+    /// The total of the path bytes that count towards the limits, over all watchers. Only the bytes of a path beyond
+    /// `SHORT_PATH_BYTES` count.
     long_bytes: usize,
-    /// The long path bytes per watcher, for the few watchers that have any.
+    /// Each watcher's share of `long_bytes`. Only the few watchers with long paths have an entry.
     long_bytes_of: BTreeMap<Watcher, usize>,
     /// Scratch list of the watchers to notify. Empty between calls.
     hearing: Vec<u32>,
@@ -199,7 +202,7 @@ struct Left {
     /// The slot of every path that the watcher watches. May also contain duplicates, and stale slots that it no longer
     /// watches.
     slots: SmallVec32,
-    /// The number of slots actually watched.
+    /// The number of paths that the watcher watches now. Duplicates and stale entries in `slots` do not count.
     live: u32,
     /// The sum of [`path_units`] over the watched paths. The sum overflows and wraps if the paths total 128 GiB.
     path_units: u32,
@@ -212,7 +215,7 @@ const fn path_units(path: &str) -> u32 {
     (path.len() / PATH_UNIT_BYTES) as u32
 }
 
-/// The amount by which some paths increase the counters of a watcher that watches them.
+/// How much a set of watched paths adds to a watcher's usage counters.
 #[derive(Clone, Copy, Default)]
 struct Weight {
     paths: u32,
@@ -223,14 +226,16 @@ struct Weight {
 /// The approximate memory of a watched path, without its text: the slot, the index entry and the allocator's overhead.
 const PATH_OVERHEAD_BYTES: usize = 80;
 
-/// The memory of a watch: one word at its path and one at its watcher.
+/// The memory that one watch uses: 4 bytes in its path's list of watchers, and 4 bytes in its watcher's list of paths.
 const WATCH_BYTES: usize = 8;
 
-/// A watcher's list is swept when its length exceeds twice the live count plus this slack.
+/// Stale entries are removed from a watcher's list when the list is longer than twice the number of live watches plus
+/// this slack.
 const STALE_SLACK: usize = 8;
 
 impl WatchTable {
-    /// Creates an empty table. `hash_seed` should differ between servers, because clients choose the paths.
+    /// Creates an empty table. `hash_seed` should differ between servers, so that clients cannot choose paths whose
+    /// hashes collide.
     pub fn new(hash_seed: u64) -> Self {
         Self {
             paths: Paths::new(hash_seed),
@@ -244,8 +249,8 @@ impl WatchTable {
         }
     }
 
-    /// Sets a watch; setting it again has no effect. Returns false and sets nothing if a long path limit would be
-    /// exceeded (see the module documentation).
+    /// Sets a watch. Setting it again has no effect. Returns false and sets nothing if the watch would exceed a memory
+    /// limit for long paths (see the module documentation).
     ///
     /// # Panics
     /// If the watcher is [`Watcher::MAX`] or above. The server's connection limit is far lower.
@@ -275,7 +280,8 @@ impl WatchTable {
         true
     }
 
-    /// Whether this long path fits within the limits, or the watcher already watches it.
+    /// Whether `watcher` may add a watch on this long path. It may if the path fits within the byte limits, or if it
+    /// already watches the path.
     fn has_room_for(&self, path: &str, watcher: Watcher) -> bool {
         let held = self.long_bytes_of.get(&watcher).copied().unwrap_or(0);
         let has_room =
@@ -286,9 +292,9 @@ impl WatchTable {
     /// Calls `hear` once for each watcher of `event` at `path`, and removes the triggered one-shot watches. Returns the
     /// number of watches that it visited. A [`Burst`] needs fewer visits for many events.
     ///
-    /// As in Apache, ancestors are searched only for data table events, and only if recursive watches exist. The caller
-    /// checks whether the watcher may read the znode. A one-shot watch is removed even if that check fails, as in
-    /// Apache's `WatchManager`.
+    /// As in Apache, the ancestors of `path` are searched for recursive watches only if any exist, and never for
+    /// `NodeChildrenChanged`. The caller checks whether the watcher may read the znode. A one-shot watch is removed
+    /// even if that check fails, as in Apache's `WatchManager`.
     pub fn fire(&mut self, event: EventType, path: &str, tables: Tables, mut hear: impl FnMut(Watcher)) -> usize {
         debug_assert!(
             matches!(
@@ -368,8 +374,8 @@ impl WatchTable {
 
     /// Whether a watcher has a watch of type `kind` at `path`.
     pub fn contains(&self, path: &str, kind: WatcherType, watcher: Watcher) -> bool {
-        // Apache checks only the data table for persistent watches. That is equivalent, because they are always in
-        // both.
+        // For a persistent watch, Apache checks only its table of data watches. The result is the same, because Apache
+        // stores such a watch in both the data table and the child table.
         self.paths.find(path).is_some_and(|place| self.paths.watchers(place.slot).modes(watcher) & kind.modes() != 0)
     }
 
@@ -489,14 +495,16 @@ impl WatchTable {
         })
     }
 
-    /// Removes the one-shot modes `spent` from all watchers of these paths. The paths must have identical watcher
-    /// lists, so that one pass serves them all. The caller releases each path that has no watchers left.
+    /// Removes the one-shot watch modes given in `spent` from all watchers of these paths. The paths must have
+    /// identical watcher lists, so that one pass serves them all. The caller releases each path that has no watchers
+    /// left.
     fn spend(&mut self, slots: &[PathSlot], spent: Modes) {
         let [first, others @ ..] = slots else { return };
         let weight = self.weight_of(slots);
         let mut watchers = std::mem::replace(self.paths.watchers_mut(*first), Watchers::NONE);
         match watchers.common_modes() {
-            // The usual case, in which every watch ends. It needs much less work per watcher.
+            // Fast path for the usual case: all watches on these paths are removed, which needs much less work per
+            // watcher.
             Some(modes) if modes & !spent == 0 => {
                 self.count(slots.len() * watchers.words().len(), modes, 0);
                 self.no_longer_watching(weight, watchers.words().map(|word| Watcher(word >> MODE_BITS)));
@@ -531,7 +539,8 @@ impl WatchTable {
         })
     }
 
-    /// Updates the counters of watchers that have stopped watching paths of this total weight.
+    /// Subtracts `weight` from the counters of each of `watchers`, after they have stopped watching some paths.
+    /// `weight` is the total for those paths.
     #[inline]
     fn no_longer_watching(&mut self, weight: Weight, watchers: impl Iterator<Item = Watcher> + Clone) {
         if weight.long_bytes > 0 {
@@ -574,8 +583,8 @@ impl WatchTable {
         }
     }
 
-    /// Updates the counters when the modes of this many watches change. As in Apache, a watch counts once for each
-    /// table (data or child) that it is in.
+    /// Updates the counters when `watches` watches change their modes from `before` to `after`. As in Apache, a watch
+    /// counts once for each table (data or child) that it is in.
     #[inline]
     fn count(&mut self, watches: usize, before: Modes, after: Modes) {
         let step = |count: &mut usize, bits: Modes| {

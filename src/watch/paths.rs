@@ -43,9 +43,9 @@ pub(super) struct Paths {
     hasher: FixedState,
     entries: Vec<Entry>,
     reusable: Vec<PathSlot>,
-    /// The total length of the paths.
+    /// The hash index for looking up a path. Its length is a power of two or zero.
     text_bytes: usize,
-    /// Its length is a power of two or zero.
+    /// The hash table for finding a path in `entries`. The table's length is a power of two or zero.
     index: Vec<IndexEntry>,
     /// Has an entry for each path that is longer than a [`BLOCK`].
     prefixes: Prefixes,
@@ -126,9 +126,9 @@ impl Paths {
         })
     }
 
-    /// Whether the path stored in `slot` equals `ancestor`. `previous` is the slot of the watched ancestor that `above`
-    /// found last, if any. That ancestor is longer, so a known prefix of it with the right length must equal
-    /// `ancestor`, and needs no comparison.
+    /// Whether the path stored in `slot` equals `ancestor`. `previous` is the slot of the last watched ancestor that
+    /// `above` found, if any. `ancestor` is a prefix of that longer path. If the stored path has the same length and is
+    /// known to be such a prefix too, the bytes need no comparison.
     #[inline]
     fn is_ancestor(&self, slot: PathSlot, ancestor: &str, previous: Option<PathSlot>) -> bool {
         let stored = self.path(slot);
@@ -268,7 +268,7 @@ impl Paths {
             assert!(self.index[at].slot != NO_SLOT, "the slot of a watched path is not in the index");
             at = (at + 1) & mask;
         }
-        // Backward shift: move a later entry into the gap if its home position is at or before the gap.
+        // Backward-shift deletion: move a later entry into the gap if its hash selects a position at or before the gap.
         let mut behind = at;
         loop {
             behind = (behind + 1) & mask;

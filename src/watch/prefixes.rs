@@ -1,7 +1,8 @@
 //! Remembers which long watched paths are prefixes of each other, so that an event does not compare them again.
 //!
-//! An event must find the watched ancestors of its path. Equal hashes do not prove that two paths are equal, so each
-//! match needs a comparison. If all ancestors of a path of 16 KB are watched, these comparisons read 64 MB per event.
+//! An event must find the watched ancestors of its path. The lookup uses hashes, but equal hashes do not prove that two
+//! paths are equal. So each ancestor that the lookup finds must also be compared byte by byte. If all ancestors of a
+//! path of 16 KB are watched, these comparisons read 64 MB per event.
 //!
 //! The search starts at the nearest ancestor. Suppose that an event on `/a/b/c` has confirmed the watched path `/a/b`
 //! as an ancestor. If `/a` is already known to be a prefix of `/a/b`, it is also a prefix of `/a/b/c`, and needs no
@@ -14,7 +15,7 @@ use foldhash::fast::FixedState;
 
 use super::slot::PathSlot;
 
-/// The known prefixes of one table's long paths.
+/// For each long path in a watch table, remembers the last watched path that was found to be its prefix.
 #[derive(Clone, Debug)]
 pub(super) struct Prefixes {
     by_slot: HashMap<PathSlot, LongPath, FixedState>,

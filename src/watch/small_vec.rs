@@ -6,7 +6,7 @@ pub(super) const FEW: usize = 4;
 /// Marks an unused inline position. It cannot be stored as a value.
 pub(super) const FREE: u32 = u32::MAX;
 
-/// Invariant: in `Few`, the unused positions come last.
+/// A list of `u32`, stored inline (`Few`) or on the heap (`Many`). In `Few`, the unused positions always come last.
 #[derive(Clone, Debug)]
 pub(super) enum SmallVec32 {
     Few([u32; FEW]),

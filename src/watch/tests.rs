@@ -356,7 +356,8 @@ fn a_watch_is_small() {
 
 #[test]
 fn a_watcher_can_be_dropped_after_all_watches_have_fired() {
-    // Regression test: the table frees all slots with its last watch, but the watcher's list still refers to them.
+    // Regression test: when its last watch fires, the table frees all path slots. The watcher's list of paths still
+    // refers to those slots.
     let mut table = WatchTable::new(7);
     for path in ["/a", "/b", "/c"] {
         table.add(path, WatchKind::Data, Watcher(3));
@@ -447,7 +448,7 @@ fn a_shared_path_counts_once_for_the_table_and_for_each_watcher() {
     assert_eq!((table.bytes(), table.bytes_of(A), table.bytes_of(B)), (root + 1, 0, root));
 }
 
-/// Includes watchers that take their events early, and bursts of every length.
+/// The random cases cover bursts of every length, and watchers that take their events before the burst is fired.
 #[test]
 fn a_burst_agrees_with_single_events() {
     let mut seed = 0x9E37_79B9_7F4A_7C15_u64;
@@ -472,7 +473,7 @@ fn a_burst_agrees_with_single_events() {
             let kinds = &kinds[..2 + next(3)];
             table.add(paths[next(paths.len())], kinds[next(kinds.len())], Watcher(next(12) as u32));
         }
-        // Give several paths the same watchers, so that the burst forms runs.
+        // Give several paths the same watchers, to test how a burst groups paths with identical watcher lists.
         if next(2) == 0 {
             let (kind, watcher) = (kinds[next(kinds.len())], Watcher(next(12) as u32));
             (0..12).filter(|_| next(8) > 0).for_each(|other| table.drop_watcher(Watcher(other)));

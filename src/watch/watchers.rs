@@ -1,6 +1,7 @@
-//! The watchers of one path, as words sorted by watcher. The high bits hold the watcher and the low bits its modes.
+//! The watchers of one path, as a sorted list of 32-bit words. The high bits of a word identify the watcher, and the
+//! low bits hold its watch modes.
 //!
-//! Invariants: sorted, no watcher twice, and no word without a mode.
+//! Invariants: the words are sorted, each watcher appears only once, and every word has at least one mode.
 
 use super::small_vec::{FREE, SmallVec32};
 use super::{ALL, MODE_BITS, Modes, Watcher};
@@ -37,7 +38,7 @@ impl Watchers {
         self.0.as_slice().binary_search_by_key(&watcher.0, |word| word >> MODE_BITS)
     }
 
-    /// A watcher's modes; 0 if it does not watch.
+    /// Returns the watch modes of `watcher`, or 0 if it is not in this set.
     pub(super) fn modes(&self, watcher: Watcher) -> Modes {
         self.find(watcher).map_or(0, |at| self.0.as_slice()[at] & ALL)
     }
@@ -58,7 +59,7 @@ impl Watchers {
         }
     }
 
-    /// Removes modes and returns the remaining ones.
+    /// Removes the given watch modes from `watcher`, and returns the modes that it still has.
     pub(super) fn remove(&mut self, watcher: Watcher, modes: Modes) -> Modes {
         let at = self.find(watcher).expect("a watcher whose modes are removed is in the list");
         let word = &mut self.0.as_mut_slice()[at];
@@ -70,7 +71,8 @@ impl Watchers {
         left
     }
 
-    /// Removes modes from all watchers in one pass. Passes each affected watcher and its previous modes to `lost`.
+    /// Removes the given `modes` from all watchers in one pass. Calls `lost` with each affected watcher and the modes
+    /// that it had before.
     pub(super) fn remove_from_all(&mut self, modes: Modes, mut lost: impl FnMut(Watcher, Modes)) {
         for word in self.0.as_mut_slice().iter_mut().filter(|word| **word & modes != 0) {
             lost(Watcher(*word >> MODE_BITS), *word & ALL);
@@ -79,7 +81,7 @@ impl Watchers {
         self.sweep();
     }
 
-    /// Removes the words that have no mode.
+    /// Removes the watchers that have no watch mode left.
     fn sweep(&mut self) {
         self.0.retain(|word| word & ALL != 0);
     }

@@ -9,7 +9,7 @@ use std::fmt;
 
 use super::jute::{DecodeError, Put, Reader};
 
-/// What an entry allows (Apache's `ZooDefs.Perms`), a set of bits.
+/// The permissions that an ACL entry grants, as a set of bits (Apache's `ZooDefs.Perms`).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(transparent)]
 pub struct Perms(pub i32);
@@ -23,7 +23,7 @@ impl Perms {
     pub const CREATE: Self = Self(4);
     /// Delete children.
     pub const DELETE: Self = Self(8);
-    /// Set the access control list.
+    /// Permission to set the access control list.
     pub const ADMIN: Self = Self(16);
     /// All permissions.
     pub const ALL: Self = Self(31);
@@ -87,12 +87,12 @@ impl<'a> Id<'a> {
     }
 }
 
-/// An entry of a list.
+/// One entry of an access control list.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Acl<'a> {
     /// The granted permissions.
     pub perms: Perms,
-    /// The identity that they are granted to.
+    /// The identity that the permissions are granted to.
     pub id: Id<'a>,
 }
 
@@ -129,7 +129,7 @@ impl<'a> AclList<'a> {
     /// All permissions for `world:anyone`. Nearly every client sends this list.
     pub const OPEN: AclList<'static> =
         AclList(Cow::Borrowed(b"\x00\x00\x00\x01\x00\x00\x00\x1f\x00\x00\x00\x05world\x00\x00\x00\x06anyone"));
-    /// `world:anyone` may read.
+    /// The ACL that grants only read permission, to everyone (`world:anyone`).
     pub const READ_ONLY: AclList<'static> =
         AclList(Cow::Borrowed(b"\x00\x00\x00\x01\x00\x00\x00\x01\x00\x00\x00\x05world\x00\x00\x00\x06anyone"));
 
@@ -164,7 +164,7 @@ impl<'a> AclList<'a> {
         out.put_bytes(&self.0);
     }
 
-    /// The encoding.
+    /// The ACL in its wire encoding.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
@@ -174,12 +174,12 @@ impl<'a> AclList<'a> {
         self.iter().next().is_none()
     }
 
-    /// Whether it is the null vector.
+    /// Whether the list is encoded as null (a count of -1), which differs from a list with zero entries.
     pub fn is_null(&self) -> bool {
         self.0.starts_with(&(-1_i32).to_be_bytes())
     }
 
-    /// Its entries.
+    /// Iterates over the entries of the ACL.
     pub fn iter(&self) -> impl Iterator<Item = Acl<'_>> {
         let mut reader = Reader::new(&self.0);
         let count = reader.count().ok().flatten().unwrap_or(0);
@@ -201,7 +201,8 @@ impl<'a> AclList<'a> {
         })
     }
 
-    /// Scheme and id of the entry at an offset from [`Self::places`], without UTF-8 validation.
+    /// Returns the scheme and id of the entry at `place`, without UTF-8 validation. `place` must be an offset returned
+    /// by [`Self::places`].
     pub fn name_at(&self, place: u32) -> (&[u8], &[u8]) {
         let mut reader = Reader::new(&self.0[place as usize + 4..]);
         let mut text = || reader.buffer().expect("an AclList is checked when it is made").unwrap_or_default();

@@ -7,13 +7,13 @@ use crate::ids::{SessionId, Zxid};
 /// A session's password.
 pub type Password = [u8; PASSWORD_LEN];
 
-/// Bytes of a password.
+/// The length of a session password in bytes.
 pub const PASSWORD_LEN: usize = 16;
 
-/// The first frame of a connection.
+/// The first frame that a client sends on a connection. It opens or resumes a session.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConnectRequest<'a> {
-    /// Always 0 so far.
+    /// The protocol version, which is 0 in all releases so far.
     pub protocol_version: i32,
     /// The newest zxid that the client has seen. A server that has not reached this zxid must reject the connection.
     pub last_zxid_seen: Zxid,
@@ -64,7 +64,7 @@ pub struct ConnectResponse {
     pub timeout_ms: i32,
     /// The session.
     pub session: SessionId,
-    /// Its password.
+    /// The session's password.
     pub password: Password,
     /// Whether this server is read-only. The byte is omitted if the client's request omitted it.
     pub read_only: Option<bool>,

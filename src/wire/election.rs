@@ -19,7 +19,8 @@ use crate::ids::{ServerId, Zxid};
 
 /// Handshake with one address, understood by all versions since 3.5.0.
 pub const HELLO_V1: i64 = -65536;
-/// Handshake with several addresses; 3.6.0 and later, and sent only with `multiAddress.enabled` (ZOOKEEPER-3720).
+/// Handshake with several addresses, understood since 3.6.0. It is sent only if `multiAddress.enabled` is set
+/// (ZOOKEEPER-3720).
 pub const HELLO_V2: i64 = -65535;
 /// Maximum total length of the addresses in a handshake, in bytes.
 pub const HELLO_ADDRESSES_MAX: usize = 2048;
@@ -37,7 +38,7 @@ pub enum ElectionDecodeError {
     /// The first number is negative but not a known handshake version.
     #[error("unknown handshake version {0}")]
     HelloVersion(i64),
-    /// The addresses of a handshake have an impossible length.
+    /// The length field of the addresses in a handshake is out of range.
     #[error("invalid address length {0} in handshake; 1 to {HELLO_ADDRESSES_MAX} bytes are allowed")]
     AddressesLength(i32),
     /// An address is not `host:port`.
@@ -52,7 +53,7 @@ pub enum ElectionDecodeError {
     /// The configuration in a notification has an impossible length.
     #[error("invalid configuration length {0} in notification")]
     ConfigLength(i32),
-    /// The server state is unknown.
+    /// A notification carries a number that is not a known server state.
     #[error("unknown server state {0}")]
     State(i32),
 }
@@ -70,20 +71,20 @@ pub fn is_wildcard(host: &str) -> bool {
 /// Which form a handshake has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HelloForm {
-    /// The bare server id of 3.4. This server accepts it but does not send it.
+    /// Only the server id, as ZooKeeper 3.4 sends it. This server accepts this form but does not send it.
     BareId,
-    /// One address.
+    /// The handshake carries one address.
     V1,
-    /// Several addresses.
+    /// The handshake can list several addresses.
     V2,
 }
 
 /// The handshake: the dialer's id and the addresses for connecting back to it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Hello {
-    /// Its form.
+    /// The wire format that this handshake uses.
     pub form: HelloForm,
-    /// The dialer.
+    /// The id of the server that opened the connection (the dialer).
     pub server: ServerId,
     /// The dialer's election addresses, as host and port. IPv6 hosts are stored without brackets. Decoding drops
     /// wildcard addresses such as `0.0.0.0`. If no address remains, the receiver must look up the dialer's address in

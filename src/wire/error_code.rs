@@ -28,9 +28,9 @@ codes! {
     OK = 0, "OK";
     /// A failure of the server itself, such as a full disk.
     SYSTEM_ERROR = -1, "SYSTEMERROR";
-    /// Another operation of the same multi failed.
+    /// This operation failed because another operation of the same multi failed.
     RUNTIME_INCONSISTENCY = -2, "RUNTIMEINCONSISTENCY";
-    /// Data inconsistency.
+    /// Apache's code for inconsistent data. This server never sends it.
     DATA_INCONSISTENCY = -3, "DATAINCONSISTENCY";
     /// The connection was lost; never sent, used by clients.
     CONNECTION_LOSS = -4, "CONNECTIONLOSS";
@@ -70,13 +70,13 @@ codes! {
     AUTH_FAILED = -115, "AUTHFAILED";
     /// The session has moved to another connection.
     SESSION_MOVED = -118, "SESSIONMOVED";
-    /// A write on a read-only server.
+    /// A write was sent to a read-only server.
     NOT_READ_ONLY = -119, "NOTREADONLY";
-    /// An ephemeral znode on a session that is local to one server.
+    /// A session that is local to one server tried to create an ephemeral znode.
     EPHEMERAL_ON_LOCAL_SESSION = -120, "EPHEMERALONLOCALSESSION";
-    /// There is no such watch to remove.
+    /// The watch to be removed does not exist.
     NO_WATCHER = -121, "NOWATCHER";
-    /// The request timed out on the client; never sent, used by clients.
+    /// The request timed out on the client. Only clients use this code; a server never sends it.
     REQUEST_TIMEOUT = -122, "REQUESTTIMEOUT";
     /// Reconfiguration is disabled.
     RECONFIG_DISABLED = -123, "RECONFIGDISABLED";

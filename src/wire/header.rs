@@ -15,9 +15,9 @@ impl Xid {
     pub const NOTIFICATION: Self = Self(-1);
     /// A ping.
     pub const PING: Self = Self(-2);
-    /// An `auth`.
+    /// The fixed xid of `auth` requests.
     pub const AUTH: Self = Self(-4);
-    /// A `setWatches` or `setWatches2`.
+    /// The xid of a `setWatches` or `setWatches2` request.
     pub const SET_WATCHES: Self = Self(-8);
 }
 
@@ -80,7 +80,7 @@ impl ReplyHeader {
 
     /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        // A single append checks the capacity only once.
+        // Build the header in an array and append it in one call, so that the buffer's capacity is checked only once.
         let mut bytes = [0; Self::LEN];
         bytes[..4].copy_from_slice(&self.xid.0.to_be_bytes());
         bytes[4..12].copy_from_slice(&self.zxid.0.to_be_bytes());

@@ -82,7 +82,7 @@ impl<'a> Reader<'a> {
         self.array().map(i64::from_be_bytes)
     }
 
-    /// A buffer; `None` is null.
+    /// Reads a length-prefixed byte buffer. Returns `None` for a null buffer (length -1).
     pub fn buffer(&mut self) -> Result<Option<&'a [u8]>, DecodeError> {
         match self.i32()? {
             -1 => Ok(None),
@@ -97,7 +97,7 @@ impl<'a> Reader<'a> {
         Ok(self.buffer()?.map(decode))
     }
 
-    /// A string where null means the same as empty.
+    /// Reads a string. A null string is returned as an empty one.
     pub fn ustring(&mut self) -> Result<Cow<'a, str>, DecodeError> {
         Ok(self.ustring_opt()?.unwrap_or_default())
     }
@@ -116,7 +116,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// A vector of paths. A null vector or a null path is an error, as in [`Reader::path`].
+    /// Reads a vector of paths. A null vector or a null path is an error, as in [`Reader::path`].
     pub fn paths(&mut self) -> Result<Vec<Cow<'a, str>>, DecodeError> {
         let count = self.count()?.ok_or(DecodeError::NullPath)?;
         let mut paths = Vec::with_capacity(count.min(self.rest.len() / 4));
@@ -148,7 +148,7 @@ pub trait Put {
     }
     /// Raw bytes without a length prefix.
     fn put_bytes(&mut self, bytes: &[u8]);
-    /// A 32-bit number.
+    /// Writes a 32-bit number in big-endian order.
     fn put_i32(&mut self, value: i32) {
         self.put_bytes(&value.to_be_bytes());
     }
@@ -156,14 +156,14 @@ pub trait Put {
     fn put_i64(&mut self, value: i64) {
         self.put_bytes(&value.to_be_bytes());
     }
-    /// A length or count.
+    /// Appends a length or count.
     ///
     /// # Panics
     /// If `len` is 2 GiB or more. The frame size limit is far lower.
     fn put_len(&mut self, len: usize) {
         self.put_i32(i32::try_from(len).expect("a jute length is far below 2 GiB: frames are bounded"));
     }
-    /// A buffer; `None` is null.
+    /// Appends a buffer with its length prefix. `None` is encoded as null (length -1).
     fn put_buffer(&mut self, buffer: Option<&[u8]>) {
         match buffer {
             None => self.put_i32(-1),

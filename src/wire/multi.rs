@@ -12,9 +12,9 @@ use super::stat::Stat;
 pub struct MultiHeader {
     /// The type of the record that follows.
     pub op: OpCode,
-    /// Whether this header ends the sequence.
+    /// In a response: the operation's error code, or 0 for success.
     pub done: bool,
-    /// In results: 0, or the error.
+    /// In the header of a result: the error code, or 0 on success.
     pub err: i32,
 }
 
@@ -40,11 +40,11 @@ impl MultiHeader {
 pub enum MultiOp<'a> {
     /// `create`, `create2`, `createContainer` or `createTTL`.
     Create(OpCode, CreateRequest<'a>),
-    /// `delete`.
+    /// A `delete` request: removes a znode.
     Delete(PathVersionRequest<'a>),
     /// `setData`.
     SetData(SetDataRequest<'a>),
-    /// `check`.
+    /// `check`: verifies a znode's version.
     Check(PathVersionRequest<'a>),
     /// `getData`, in a `multiRead`.
     GetData(PathWatchRequest<'a>),
@@ -96,7 +96,7 @@ impl<'a> MultiOp<'a> {
     }
 }
 
-/// Reads a whole sequence. Reads and writes in one sequence are refused, as in Apache.
+/// Decodes all operations of a multi. As in Apache, a multi that mixes reads and writes is rejected.
 pub fn decode_multi<'a>(reader: &mut Reader<'a>) -> Result<Vec<MultiOp<'a>>, DecodeError> {
     let mut ops: Vec<MultiOp<'a>> = Vec::new();
     loop {
@@ -129,7 +129,7 @@ pub fn create2s_of(body: &[u8]) -> Vec<u32> {
     }))
 }
 
-/// Appends a whole sequence.
+/// Appends the encoding of all operations of a multi to `out`.
 pub fn encode_multi(ops: &[MultiOp<'_>], out: &mut Vec<u8>) {
     for op in ops {
         MultiHeader { op: op.op(), done: false, err: -1 }.encode(out);
@@ -138,7 +138,7 @@ pub fn encode_multi(ops: &[MultiOp<'_>], out: &mut Vec<u8>) {
     MultiHeader::END.encode(out);
 }
 
-/// One result of a multi; [`MultiHeader::END`] comes after the last.
+/// The result of one operation in a multi. In the response, [`MultiHeader::END`] follows the last result.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MultiResult<'a> {
     /// The result of `create`.

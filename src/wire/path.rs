@@ -22,7 +22,7 @@ pub fn is_valid(path: &str) -> bool {
         && bytes.iter().enumerate().all(|(at, byte)| *byte != b'/' || begins_name(&bytes[at + 1..]))
 }
 
-/// Whether the bytes after a slash start with a valid name: not empty, `.` or `..`.
+/// Whether the bytes after a slash start with a valid name. The empty name, `.` and `..` are invalid.
 const fn begins_name(rest: &[u8]) -> bool {
     !matches!(rest, [] | [b'/', ..] | [b'.'] | [b'.', b'/', ..] | [b'.', b'.'] | [b'.', b'.', b'/', ..])
 }

@@ -42,7 +42,7 @@ macro_rules! packet_types {
         impl PacketType {
             $($(#[$doc])* pub const $name: Self = Self($value);)*
 
-            /// Its name in Apache's `Leader`, or `None` for a number that has none.
+            /// The name of this packet type in Apache's `Leader` class, or `None` for an unknown type.
             pub const fn name(self) -> Option<&'static str> {
                 match self.0 {
                     $($value => Some(stringify!($name)),)*
@@ -75,7 +75,7 @@ packet_types! {
     INFORM = 8;
     /// Leader to follower: commit the proposed configuration and activate it.
     COMMITANDACTIVATE = 9;
-    /// Leader to learner: the history of the new epoch ends here.
+    /// Leader to learner: marks the end of the history with which the new epoch starts.
     NEWLEADER = 10;
     /// Follower to leader: the first packet, which identifies the follower.
     FOLLOWERINFO = 11;
@@ -111,11 +111,11 @@ impl fmt::Debug for PacketType {
 pub struct QuorumPacket {
     /// The packet type.
     pub kind: PacketType,
-    /// The meaning depends on the packet type. -1 if the type has no zxid.
+    /// A zxid whose meaning depends on the packet type. It is -1 if the type has no zxid.
     pub zxid: Zxid,
-    /// `None` is null on the wire.
+    /// The packet's payload. `None` is encoded as a null buffer.
     pub data: Option<Bytes>,
-    /// The client's identities in a REQUEST. `None` is null on the wire.
+    /// The client's identities in a REQUEST. `None` is encoded as a null list.
     pub authinfo: Option<Vec<Id<'static>>>,
 }
 
@@ -187,7 +187,7 @@ impl LearnerInfo {
         Self { server, protocol, config_version, history, ends_in_steps }
     }
 
-    /// Encodes all fields.
+    /// Encodes a `LearnerInfo`. The protocol version is always the current one, and `ends_in_steps` is always true.
     pub fn to_bytes(server: ServerId, config_version: i64, history: HistoryId) -> Bytes {
         let mut out = Vec::with_capacity(32);
         out.put_i64(server.0);
@@ -206,7 +206,7 @@ const ENDS_IN_STEPS: i32 = i32::from_be_bytes(*b"zoo2");
 /// The data of LEADERINFO. Apache servers send only the protocol version and ignore trailing bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LeaderInfo {
-    /// The leader's protocol.
+    /// The leader's protocol version.
     pub protocol: i32,
     /// Whether the leader accepts PING as a heartbeat from a learner that is still synchronizing.
     pub takes_signs: bool,
@@ -218,7 +218,7 @@ pub struct LeaderInfo {
 const TAKES_SIGNS: i32 = i32::from_be_bytes(*b"zoo1");
 
 impl LeaderInfo {
-    /// Reads the data of any leader from ZooKeeper 3.4 on.
+    /// Decodes the payload of LEADERINFO, as sent by ZooKeeper 3.4 or later, or by this server.
     ///
     /// # Errors
     /// If there is no protocol version.
@@ -230,7 +230,7 @@ impl LeaderInfo {
         Ok(Self { protocol, takes_signs, history })
     }
 
-    /// Encodes the data that this server sends as leader.
+    /// Encodes the data of the LEADERINFO packet that this server sends as leader.
     pub fn to_bytes(history: HistoryId) -> Bytes {
         let mut out = Vec::with_capacity(16);
         out.put_i32(PROTOCOL_VERSION);
@@ -322,8 +322,8 @@ pub fn moved_to_bytes(sessions: &[SessionId]) -> Bytes {
     out.into()
 }
 
-/// Builds the leader's refusal of a REVALIDATE for a session that is alive, but that this learner may not serve. The
-/// refusal is sent in a PING, as two entries in the list for [`moved_to_bytes`]: the session's id, then
+/// Builds the leader's refusal of a REVALIDATE. It is for a session that is alive, but that the requesting learner may
+/// not serve. The refusal is sent in a PING, as two entries in the list for [`moved_to_bytes`]: the session's id, then
 /// [`SessionId::NONE`]. Learners of earlier releases do not know this form, and treat the session as moved.
 pub const fn withheld(session: SessionId) -> [SessionId; 2] {
     [session, SessionId::NONE]
@@ -356,7 +356,7 @@ pub fn revalidated_password(data: &[u8]) -> Option<Password> {
     data.get(12..)?.first_chunk().copied()
 }
 
-/// Reads the learner's REVALIDATE.
+/// Decodes a learner's REVALIDATE packet into the session id and the session timeout.
 pub fn decode_revalidate(data: &[u8]) -> Result<(SessionId, i32), DecodeError> {
     let mut reader = Reader::new(data);
     Ok((SessionId(reader.i64()?), reader.i32()?))
@@ -412,7 +412,8 @@ impl PacketReader {
         self.unread.len()
     }
 
-    /// Takes all bytes after the last packet, for the snapshot reader. Push back any bytes that follow the snapshot.
+    /// Takes all bytes after the last packet, for the snapshot reader. The caller must push back any bytes that follow
+    /// the snapshot.
     pub fn take_rest(&mut self) -> Bytes {
         self.needed = HEAD + 4;
         self.unread.split().freeze()
@@ -534,12 +535,12 @@ impl Skim {
     }
 }
 
-/// A packet whose identities are being skipped.
+/// A packet whose list of client identities is too large. The reader skips that list instead of buffering it.
 #[derive(Debug)]
 struct Oversized {
     head: QuorumPacket,
-    /// The progress of skipping. Its offset `next` counts from the start of `PacketReader::unread`, which no longer
-    /// holds the packet's header and data.
+    /// How far the identities have been skipped. The offset `skim.next` is relative to the start of
+    /// `PacketReader::unread`. The packet's header and data have already been removed from that buffer.
     skim: Skim,
 }
 
@@ -634,7 +635,7 @@ mod tests {
             reader
         };
         assert_eq!(with_count(1, &(-9_i32).to_be_bytes()).next_packet(), Err(DecodeError::BadLength(-9)));
-        // An identity with an excessive length field allocates no memory.
+        // The reader allocates no memory for an identity whose length field is too large.
         let mut reader = with_count(1, &i32::MAX.to_be_bytes());
         for _ in 0..10 {
             assert_eq!(reader.next_packet(), Ok(None));

@@ -15,11 +15,11 @@ use crate::ids::Zxid;
 pub struct CreateRequest<'a> {
     /// The path. For a sequential znode, the sequence number is appended to it.
     pub path: Cow<'a, str>,
-    /// The initial data; `None` is null.
+    /// The initial data, or `None` if the client sent null.
     pub data: Option<&'a [u8]>,
     /// The access control list.
     pub acl: AclList<'a>,
-    /// Apache's `CreateMode` by number.
+    /// The numeric value of Apache's `CreateMode`.
     pub flags: i32,
     /// Milliseconds without a change after which a TTL znode may be deleted. -1 for other znodes.
     pub ttl_ms: i64,
@@ -31,12 +31,12 @@ impl<'a> CreateRequest<'a> {
         Self { path: path.into(), data, acl, flags: mode.flags(), ttl_ms: mode.ttl_ms().unwrap_or(-1) }
     }
 
-    /// Returns `None` if the flags are invalid.
+    /// The create mode that the flags and the TTL encode. Returns `None` if the flags are invalid.
     pub const fn mode(&self) -> Option<CreateMode> {
         CreateMode::from_flags(self.flags, self.ttl_ms)
     }
 
-    /// Decodes the record that belongs to `op`.
+    /// Decodes the request body. Only the body of `createTTL` contains a TTL, so `op` selects the layout.
     pub fn decode(op: OpCode, reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         Ok(Self {
             path: reader.path()?,
@@ -47,7 +47,7 @@ impl<'a> CreateRequest<'a> {
         })
     }
 
-    /// Appends the record that belongs to `op`.
+    /// Appends the encoding to `out`. The TTL is included only if `op` is `CREATE_TTL`.
     pub fn encode(&self, op: OpCode, out: &mut Vec<u8>) {
         out.put_ustring(&self.path);
         out.put_buffer(self.data);
@@ -62,9 +62,9 @@ impl<'a> CreateRequest<'a> {
 /// `delete` and `check`: a path and the version it must have (-1: any).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PathVersionRequest<'a> {
-    /// The znode's path.
+    /// The znode's expected version, or -1 for any version.
     pub path: Cow<'a, str>,
-    /// Its expected version, or -1.
+    /// The znode's expected version, or -1 for any version.
     pub version: i32,
 }
 
@@ -81,14 +81,14 @@ impl<'a> PathVersionRequest<'a> {
     }
 }
 
-/// `setData`.
+/// A `setData` request, which replaces a znode's data.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SetDataRequest<'a> {
     /// The znode's path.
     pub path: Cow<'a, str>,
-    /// The new data; `None` is null.
+    /// The new data, or `None` if the client sends null.
     pub data: Option<&'a [u8]>,
-    /// Its expected version, or -1.
+    /// The znode's expected version, or -1 for any version.
     pub version: i32,
 }
 
@@ -106,14 +106,14 @@ impl<'a> SetDataRequest<'a> {
     }
 }
 
-/// `setACL`.
+/// The body of a `setACL` request, which replaces a znode's ACL.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SetAclRequest<'a> {
     /// The znode's path.
     pub path: Cow<'a, str>,
-    /// The new access control list.
+    /// The expected version of the znode's ACL (`aversion`), or -1 for any version.
     pub acl: AclList<'a>,
-    /// Its expected aversion, or -1.
+    /// The expected version of the znode's ACL (`aversion`), or -1 for any version.
     pub version: i32,
 }
 
@@ -154,17 +154,18 @@ impl<'a> PathWatchRequest<'a> {
 }
 
 /// Decodes a body that holds only a path: `getACL`, `sync`, `getAllChildrenNumber`, `getEphemerals` and the internal
-/// `deleteContainer`. `None` is null, which means "all" for `getEphemerals`.
+/// `deleteContainer`. Returns `None` for a null path, which means "all" for `getEphemerals`.
 pub fn decode_path<'a>(reader: &mut Reader<'a>) -> Result<Option<Cow<'a, str>>, DecodeError> {
     reader.ustring_opt()
 }
 
-/// `addWatch` (its mode), `checkWatches` and `removeWatches` (their watcher type): a path and a number.
+/// An `addWatch`, `checkWatches` or `removeWatches` request. Each has a path and a number. The number is the watch mode
+/// for `addWatch`, and the watcher type for the other two.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PathKindRequest<'a> {
     /// The znode's path.
     pub path: Cow<'a, str>,
-    /// Apache's `AddWatchMode` or `WatcherType` by number.
+    /// The numeric value of Apache's `AddWatchMode` or `WatcherType`.
     pub kind: i32,
 }
 
@@ -188,7 +189,7 @@ pub struct SetWatchesRequest<'a> {
     pub relative_zxid: Zxid,
     /// Data watches.
     pub data: Vec<Cow<'a, str>>,
-    /// Watches for znodes that did not exist.
+    /// Watches that wait for the creation of a znode, which did not exist when the watch was set.
     pub exist: Vec<Cow<'a, str>>,
     /// Child watches.
     pub child: Vec<Cow<'a, str>>,
@@ -199,7 +200,7 @@ pub struct SetWatchesRequest<'a> {
 }
 
 impl<'a> SetWatchesRequest<'a> {
-    /// Decodes the record that belongs to `op`.
+    /// Decodes the body of a `setWatches` or `setWatches2` request. `op` selects the format.
     pub fn decode(op: OpCode, reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         let with_persistent = op == OpCode::SET_WATCHES2;
         Ok(Self {
@@ -222,7 +223,7 @@ impl<'a> SetWatchesRequest<'a> {
     }
 }
 
-/// `reconfig`. A null string counts as absent, but an empty string counts as present.
+/// The body of a `reconfig` request. A null string counts as absent, but an empty string counts as present.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReconfigRequest<'a> {
     /// Comma-separated `server.N=...` entries of the servers that join or change.
@@ -255,7 +256,7 @@ impl<'a> ReconfigRequest<'a> {
     }
 }
 
-/// `auth`.
+/// The body of an `auth` request, with which a client presents credentials for its connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AuthRequest<'a> {
     /// Unused.

@@ -34,14 +34,14 @@ pub enum KeyStage {
     Withdrawn,
 }
 
-/// A key. Its `Debug` form does not show the secret.
+/// The key for deriving session passwords. Its `Debug` output does not show the secret.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct SessionKey {
     /// The secret from which passwords are derived.
     pub secret: Secret,
-    /// Its number, below [`GENERATIONS`].
+    /// The key's number, which is less than [`GENERATIONS`].
     pub generation: u8,
-    /// Whether it is in use.
+    /// Whether the key is in use or has been withdrawn.
     pub stage: KeyStage,
 }
 
@@ -54,7 +54,7 @@ impl fmt::Debug for SessionKey {
 /// What a transaction does to the key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum KeyChange {
-    /// This key replaces the one before.
+    /// Replaces the current key with this one.
     Set(SessionKey),
     /// Withdraws the current key, regardless of its generation.
     Withdraw,
@@ -62,7 +62,7 @@ pub enum KeyChange {
 
 /// The code of an error transaction that activates a key.
 pub const KEY_IN_USE: ErrorCode = ErrorCode(-9001);
-/// The code of an error transaction that withdraws the key.
+/// The error code that marks an error transaction as a withdrawal of the session password key.
 pub const KEY_WITHDRAWN: ErrorCode = ErrorCode(-9002);
 
 /// The offset of the key in a transaction record. The key follows the header, the body and the digest. The body is
@@ -77,7 +77,7 @@ impl SessionKey {
     /// the digest if the record has none.
     pub const LEN: usize = TxnDigest::LEN + 18;
 
-    /// The same key, withdrawn.
+    /// Returns a copy of this key that is marked as withdrawn.
     pub const fn withdrawn(self) -> Self {
         Self { stage: KeyStage::Withdrawn, ..self }
     }
@@ -113,12 +113,13 @@ impl SessionKey {
         AclList::from_entries([Acl { perms: Perms(0), id: Id::new(SCHEME, digits) }].iter())
     }
 
-    /// Whether a snapshot ACL carries a key instead of a znode's permissions.
+    /// Whether this ACL from a snapshot encodes a session key instead of a znode's permissions.
     pub fn is_in_list(list: &AclList<'_>) -> bool {
         list.iter().any(|acl| acl.id.scheme == SCHEME)
     }
 
-    /// Decodes the key from a snapshot ACL. Returns `None` for the ACL of a znode.
+    /// Decodes a key that `to_list` encoded as an ACL for a snapshot. Returns `None` for an ordinary ACL, which carries
+    /// no key.
     pub fn from_list(list: &AclList<'_>) -> Option<Self> {
         let entry = list.iter().find(|acl| acl.id.scheme == SCHEME)?;
         let digit = |pair: &[u8]| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok();
@@ -131,7 +132,8 @@ impl KeyChange {
     /// The key change in a transaction record. Returns `None` for nearly all records.
     ///
     /// When an Apache leader sends an error transaction to a learner, it drops the trailing bytes, which hold the key.
-    /// A withdrawal still takes effect on that learner, because the error code alone identifies a withdrawal.
+    /// A transaction that withdraws the key still takes effect on that learner, because its error code alone identifies
+    /// it.
     pub fn of_record(record: &[u8]) -> Option<Self> {
         let number = |at: usize| Some(i32::from_be_bytes(*record.get(at..)?.first_chunk()?));
         let carried = || record.get(OFFSET..).and_then(SessionKey::from_bytes).map(Self::Set);
@@ -150,7 +152,8 @@ impl KeyChange {
 /// The key status that a server announces in the leader-learner handshake.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum KeyUse {
-    /// The server cannot use a key: it is an Apache server, an earlier release, or configured not to.
+    /// The server cannot use a key, because it is an Apache server, runs an earlier release, or has keys disabled in
+    /// its configuration.
     Unable,
     /// The server supports keys, but none is in use.
     Unused,
@@ -174,7 +177,8 @@ impl KeyUse {
         out.into()
     }
 
-    /// Reads the status from a FOLLOWERINFO, OBSERVERINFO or LEADERINFO packet.
+    /// Reads from a FOLLOWERINFO, OBSERVERINFO or LEADERINFO packet whether the sender supports and uses a session
+    /// password key.
     pub fn read(packet: &QuorumPacket) -> Self {
         let data = packet.data.as_deref().unwrap_or_default();
         match data.get(info_len(packet.kind)..).and_then(|rest| rest.strip_prefix(ABLE)) {

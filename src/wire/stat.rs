@@ -10,7 +10,7 @@ use crate::time::WallTime;
 /// A znode's metadata, as clients see it (`org.apache.zookeeper.data.Stat`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Stat {
-    /// The transaction that created it.
+    /// The zxid of the transaction that created the znode.
     pub czxid: Zxid,
     /// The transaction that last changed its data.
     pub mzxid: Zxid,

@@ -62,7 +62,7 @@ pub enum CreateKind {
     Ephemeral,
     /// May be removed after its last child has been deleted.
     Container,
-    /// May be removed when it has no children and has not changed for this many milliseconds.
+    /// The znode may be removed when it has no children and has not changed for this many milliseconds.
     Ttl(i64),
 }
 
@@ -71,9 +71,9 @@ pub enum CreateKind {
 pub struct CreateTxn<'a> {
     /// Full path, sequence number included.
     pub path: Cow<'a, str>,
-    /// Data; null stays null.
+    /// The znode's data. `None` is null data, which differs from empty data.
     pub data: Option<&'a [u8]>,
-    /// Its access control list.
+    /// The znode's access control list.
     pub acl: AclList<'a>,
     /// The znode's lifetime.
     pub kind: CreateKind,
@@ -117,7 +117,7 @@ pub enum Txn<'a> {
         path: Cow<'a, str>,
         /// The new ACL.
         acl: AclList<'a>,
-        /// The resulting aversion.
+        /// The znode's ACL version (`aversion`) after the change.
         version: i32,
     },
     /// A version was checked, within a multi.
@@ -129,7 +129,7 @@ pub enum Txn<'a> {
     },
     /// The request was rejected. It still consumes a zxid.
     Error {
-        /// The cause.
+        /// Why the request was rejected.
         err: ErrorCode,
     },
     /// Several operations, applied atomically.
@@ -162,7 +162,7 @@ impl TxnDigest {
 }
 
 impl<'a> Txn<'a> {
-    /// Decodes the record that belongs to `op`.
+    /// Decodes the body of a transaction of type `op`.
     pub fn decode(op: OpCode, reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         if op == OpCode::MULTI {
             let count = reader.count()?.unwrap_or(0);

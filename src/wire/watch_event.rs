@@ -59,7 +59,7 @@ pub enum KeeperState {
 pub struct WatcherEvent<'a> {
     /// [`EventType`] by number.
     pub event: i32,
-    /// [`KeeperState`] by number.
+    /// The numeric value of a [`KeeperState`].
     pub state: i32,
     /// The path of the affected znode.
     pub path: &'a str,

@@ -23,7 +23,8 @@ pub struct HistoryOptions {
     pub bytes_max: usize,
     /// Maximum number of records.
     pub count_max: usize,
-    /// Number of records kept even if they exceed `bytes_max` (Apache keeps 500 of any size).
+    /// The minimum number of records to keep, even if their total size exceeds `bytes_max`. Apache keeps 500 records of
+    /// any size.
     pub count_min: usize,
     /// How many bytes of records the leader sends at a time to a learner that is catching up. Once the remaining
     /// records fit into one such piece, the learner switches to live traffic.
@@ -49,7 +50,7 @@ pub struct History {
 }
 
 impl History {
-    /// Creates an empty history for a tree at `last_processed`.
+    /// Creates an empty history for a tree whose last applied transaction is `last_processed`.
     pub fn new(options: HistoryOptions, last_processed: Zxid) -> Self {
         Self { options, records: VecDeque::new(), bytes: 0, base: last_processed, last_processed }
     }
@@ -118,7 +119,7 @@ impl History {
         self.options.piece_bytes
     }
 
-    /// The tree's zxid.
+    /// The zxid of the last transaction applied to the tree.
     pub const fn last_processed(&self) -> Zxid {
         self.last_processed
     }
@@ -158,7 +159,7 @@ impl History {
         self.records.range(self.records.partition_point(|(other, _)| *other <= zxid)..)
     }
 
-    /// The last record before `zxid`, or `base`.
+    /// Returns the zxid of the last record before `zxid`, or `base` if there is no such record.
     pub(super) fn before(&self, zxid: Zxid) -> Zxid {
         match self.records.partition_point(|(other, _)| *other < zxid) {
             0 => self.base,
@@ -208,7 +209,7 @@ mod tests {
         assert_eq!((history.base(), history.last_processed()), (zxid(1, 7), zxid(1, 7)));
         history.push(zxid(3, 1), Bytes::new());
         assert_eq!(zxids(&history), [zxid(3, 1)]);
-        // An epoch whose first counter is not 1 also counts as a gap.
+        // It is also a gap if the first zxid of a new epoch has a counter other than 1.
         history.push(zxid(4, 2), Bytes::new());
         assert!(history.is_empty());
     }

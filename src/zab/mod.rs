@@ -9,8 +9,8 @@
 //! [`Learner::poll`] in order. `now` must never decrease.
 //!
 //! Disk completions (`epochs_saved`, `durable`, `truncated`, `snapshot_installed`) must go to the *same* state machine
-//! that made the request. So when a term ends, wait for all pending disk operations before creating the next state
-//! machine. The last zxid passed to it must be durable.
+//! that made the request. So when a term ends, wait for all outstanding disk operations before creating the next state
+//! machine. The zxid that the new state machine is given as the end of the log must be durable.
 //!
 //! # Persist before sending
 //!
@@ -49,11 +49,11 @@
 //!
 //! # Reconfiguration
 //!
-//! A reconfig transaction contains a configuration, whose version is the transaction's zxid. Once it is proposed, the
-//! leader needs a quorum of the old *and* the new configuration to commit later records and to stay leader. After the
-//! commit only the new one counts. A server saves a proposed configuration as its *last seen* configuration before
-//! acknowledging it. It then votes, leads and follows under both configurations until the proposed one is committed or
-//! dropped. So two leaders can never both have a quorum.
+//! A reconfig transaction contains a new configuration, whose version is the transaction's zxid. While the transaction
+//! is uncommitted, the leader needs quorums of both the old *and* the new configuration to commit later records and to
+//! stay leader. After the commit, only the new configuration counts. A server saves a proposed configuration as its
+//! *last seen* configuration before acknowledging it. The server uses both configurations to vote, lead and follow
+//! until the proposal is committed or dropped. So two leaders can never both have a quorum.
 //! - `leader::reconfig` tracks both quorums, chooses the next leader and hands over to it. A new leader completes its
 //!   predecessor's pending reconfiguration with NEWLEADER.
 //! - A learner first sees a configuration in its proposal ([`LearnerAction::ConfigurationSeen`]). COMMITANDACTIVATE or
@@ -88,12 +88,12 @@ pub use learner::{Learner, LearnerAction, LearnerPhase, WAITING_BYTES_MAX};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct LinkId(pub u32);
 
-/// The highest usable epoch, because an epoch is the upper 32 bits of a signed zxid. A learner that reports an accepted
-/// epoch at or above it is rejected.
+/// The highest usable epoch. The limit exists because an epoch is the upper 32 bits of a signed zxid. A learner is
+/// rejected if it reports an accepted epoch at or above this limit.
 pub const EPOCH_MAX: Epoch = Epoch(i32::MAX as u32 - 1);
 
-/// The zxid in the PING of a learner that is still receiving or installing a snapshot. The first PING with another zxid shows that the
-/// snapshot is installed.
+/// The zxid that a learner sends in its PING while it is still receiving or installing a snapshot. The first PING with
+/// another zxid shows that the snapshot is installed.
 const INSTALLING: Zxid = Zxid(-1);
 
 /// Maximum number of unanswered lease requests on one link. A learner sends two per tick.
@@ -103,7 +103,7 @@ const QUESTIONS_MAX: usize = 64;
 /// once.
 const ACTIONS_KEEP: usize = 1 << 14;
 
-/// Pops the next action. Frees the memory of a burst once the queue is empty.
+/// Pops the next action. Once the queue is empty, frees its memory if it has grown beyond `ACTIONS_KEEP` entries.
 fn next_action<T>(actions: &mut VecDeque<T>) -> Option<T> {
     let action = actions.pop_front();
     if action.is_none() && actions.capacity() > ACTIONS_KEEP {
@@ -117,10 +117,10 @@ fn next_action<T>(actions: &mut VecDeque<T>) -> Option<T> {
 pub enum Strangers {
     /// The leader rejects them.
     Refused,
-    /// They may follow, because a new server must follow the leader before a reconfiguration can add it. The leader
-    /// does not trust what they report about their clients.
+    /// Strangers may follow, because a new server must follow the leader before a reconfiguration can add it. The
+    /// leader does not trust what strangers report about their clients.
     Joining,
-    /// They follow, and the leader trusts them almost like members.
+    /// They may follow, and the leader trusts them almost as much as members.
     Accepted,
 }
 
@@ -137,8 +137,8 @@ pub struct Options {
     pub sync_limit: u32,
     /// The active configuration.
     pub membership: Arc<Membership>,
-    /// A newer configuration that was proposed and may be committed (Apache's last seen verifier). Quorums then need
-    /// both configurations.
+    /// A newer configuration that was proposed and may already be committed (Apache's last seen verifier). While it is
+    /// set, a quorum of both configurations is needed.
     pub last_seen: Option<Arc<Membership>>,
     /// `reconfigEnabled`. If false, the server never adopts another configuration (ZOOKEEPER-3829).
     pub reconfig_enabled: bool,
@@ -153,9 +153,10 @@ pub struct Options {
     pub strangers: Strangers,
     /// `zookeeper.forceSnapshotSync` of a leader: always send a snapshot.
     pub force_snapshot_sync: bool,
-    /// For a learner, for one attempt: hide the local history, so that the leader sends a snapshot. Set it when
-    /// reconnecting to the same leader after a [`LearnerAction::Abandon`] that asks for it. Such a learner does not
-    /// count towards the quorum that establishes an epoch, so the leader must already have that quorum.
+    /// For a learner: whether to hide the local history, so that the leader sends a snapshot. It applies to one
+    /// connection attempt. Set it when reconnecting to the same leader after a [`LearnerAction::Abandon`] that asks for
+    /// a snapshot. Such a learner does not count towards the quorum that establishes an epoch, so the leader must
+    /// already have that quorum.
     pub want_snapshot: bool,
     /// For a leader: the maximum size of a record in a DIFF, in bytes. If a learner needs a larger record, the leader
     /// sends a snapshot instead, because Apache's learners reject such records. Only earlier releases of this server
@@ -166,20 +167,22 @@ pub struct Options {
     pub reported_epoch: Epoch,
     /// The history id of this server's data.
     pub history: HistoryId,
-    /// For a learner: its data was restored from a snapshot file, and it has not had a leader since.
+    /// For a learner: whether its data was restored from a snapshot file and it has had no leader since then.
     pub is_newly_restored: bool,
     /// For a leader: true if its history id existed before this term, so that other servers may know it. False if the
     /// id was just generated.
     pub is_named: bool,
-    /// Whether this server's history certainly has all writes that it has acknowledged. If not, a leader must not count
-    /// this learner towards the quorum that establishes its epoch.
+    /// Whether this server's history is certain to contain every write that the server has acknowledged. If not, a
+    /// leader must not count this server towards the quorum that establishes the leader's epoch.
     pub is_counted: bool,
-    /// This server's use of the session password key, as reported to peers.
+    /// Whether this server supports a key for session passwords, and whether one is in use. The server reports this to
+    /// its peers.
     pub key: KeyUse,
 }
 
 impl Options {
-    /// With Apache's defaults: 2000 ms, 10 and 5 ticks.
+    /// Creates options with Apache's defaults: a tick of 2000 ms, an `initLimit` of 10 ticks and a `syncLimit` of 5
+    /// ticks.
     pub const fn new(my_id: ServerId, membership: Arc<Membership>) -> Self {
         Self {
             my_id,
@@ -216,8 +219,8 @@ impl Options {
     /// last known to be current. It renews the lease every half tick, so a renewal can be a whole tick late without
     /// causing a gap.
     ///
-    /// A client may get answers for at most two ticks after its session has ended. The lease stays within that limit: a
-    /// learner's lease ends at most a quarter tick after its leader's, which gives 1.75 ticks in total.
+    /// A client must get no answers later than two ticks after its session has ended. The lease stays within that
+    /// limit: a learner's lease ends at most a quarter tick after its leader's, which gives 1.75 ticks in total.
     fn lease(&self) -> Duration {
         Duration::from_millis(self.tick_ms * 3 / 2)
     }
@@ -249,7 +252,8 @@ impl Options {
         self.configurations().all(|configuration| configuration.contains_quorum(servers.iter().copied()))
     }
 
-    /// Whether every quorum of either configuration contains at least one of these servers.
+    /// Whether every quorum contains at least one of these servers, in both the committed and the proposed
+    /// configuration.
     fn is_in_every_quorum(&self, servers: &BTreeSet<ServerId>) -> bool {
         self.configurations().all(|configuration| {
             let others = configuration.participants().map(|member| member.id).filter(|id| !servers.contains(id));
@@ -257,9 +261,9 @@ impl Options {
         })
     }
 
-    /// The greater of `epoch` and the epoch in the newest configuration's version (a version is a zxid). The leader
-    /// chooses its epoch above the result. Otherwise its reconfigurations could get lower versions than the present
-    /// configuration, and members would ignore them.
+    /// Returns `epoch` or the epoch of the newest configuration, whichever is greater. A configuration's version is a
+    /// zxid, so it contains an epoch. The leader must choose an epoch above the result. Otherwise its reconfigurations
+    /// could get lower versions than the current configuration, and members would ignore them.
     ///
     /// The configuration's epoch can be the greater one if the data was wiped or restored but the configuration files
     /// were kept. A version that is more than [`Epoch::LEAP_MAX`] epochs ahead is not from this ensemble, and is

@@ -72,7 +72,8 @@ fn finds(fault: Fault, seed: u64) -> bool {
 
 #[test]
 fn checkers_detect_every_injected_fault() {
-    // Each fault is listed with a seed that once found it. If that seed no longer does, one of the first 5000 must.
+    // Each fault is listed with a seed that once exposed it. If that seed no longer exposes the fault, one of the first
+    // 5000 seeds must.
     for (fault, seed) in [
         (Fault::AckBeforeSync, 1),
         (Fault::EpochBeforeHistory, 44),

@@ -315,7 +315,7 @@ fn mntr_has_all_of_apaches_names() {
     assert!(missing.is_empty(), "{missing:?}");
 }
 
-/// The expected lines come from Debian's server (3.8.0) as leader, follower and observer.
+/// The expected lines come from Apache ZooKeeper 3.8.0 (Debian's package), running as leader, follower and observer.
 #[test]
 fn members_of_an_ensemble() {
     let membership = "server.1=127.0.0.1:24671:24681:participant\nserver.4=127.0.0.1:24674:24684:observer\nversion=0";

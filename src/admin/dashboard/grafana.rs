@@ -1,4 +1,4 @@
-//! The dashboard's frame: its variables, its annotations and the layout of its panels.
+//! The overall structure of the Grafana dashboard: its variables, its annotations and the layout of its panels.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Grafana's panels, as its dashboard JSON describes them.
+//! Builds Grafana panels in the JSON format of its dashboards.
 
 use serde_json::{Value, json};
 
@@ -49,7 +49,8 @@ impl Panel {
         Self::new("state-timeline", title, description, defaults, options)
     }
 
-    /// Shows the values 0, 1, 2, ... with these texts and colors.
+    /// Displays the values 0, 1, 2, ... as named states. Each item of `states` gives the text and color for one value,
+    /// in order.
     pub(super) fn states<'a>(mut self, states: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
         let state = |(index, (text, color)): (usize, (&str, &str))| {
             (index.to_string(), json!({ "index": index, "text": text, "color": color }))

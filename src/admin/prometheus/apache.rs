@@ -10,7 +10,8 @@ use crate::latency::Distribution;
 const BASIC_QUANTILES: &[f64] = &[0.5];
 const ADVANCED_QUANTILES: &[f64] = &[0.5, 0.9, 0.99];
 
-/// Apache's families for a server in `role`. The quantiles cover the values that were recorded after `start`.
+/// Returns the metric families that Apache exposes for a server in `role`. The quantiles cover the values that were
+/// recorded after `start`.
 pub(super) fn families(status: &Status, role: Option<Mode>, start: &Checkpoint) -> Vec<Family> {
     let mut metrics = catalog::of_process(status);
     metrics.retain(|metric| !own::renames(metric.name));

@@ -43,7 +43,7 @@ pub(super) struct Summary {
 }
 
 impl Family {
-    /// A family without series.
+    /// Creates a metric family that has no series yet.
     pub(super) const fn new(kind: Kind, name: &'static str, help: &'static str) -> Self {
         Self { name, help, kind, series: Vec::new() }
     }

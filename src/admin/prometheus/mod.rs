@@ -1,4 +1,4 @@
-//! The metrics as Prometheus reads them: Apache's families under Apache's names, and our own as `zoo_*`.
+//! The metrics for Prometheus. Apache's metric families keep their names, and this server's own are named `zoo_*`.
 //!
 //! | file | purpose |
 //! |---|---|

@@ -1,4 +1,5 @@
-//! The families that Apache's server lacks (`zoo_*`), and those of the process. They follow Prometheus's naming rules.
+//! The metric families that Apache's server lacks (`zoo_*`), and the `process_*` families. Their names follow
+//! Prometheus's naming rules.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,12 +24,12 @@ const COUNTERS: &[(Counter, &str, &str)] = &[
     (Counter::AuditDropped, "zoo_audit_dropped_total", "Records that the audit log dropped."),
 ];
 
-/// The data for a scrape in addition to [`Status`].
+/// The data that a Prometheus scrape needs in addition to [`Status`].
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
     /// `None` while the server is starting.
     pub progress: Option<Progress>,
-    /// `None` if the `process_*` families are disabled.
+    /// The values for the `process_*` metrics, or `None` if those metrics are disabled.
     pub process: Option<Process>,
     /// The file systems of the data and the log.
     pub disks: Vec<Disk>,
@@ -40,24 +41,24 @@ pub struct Facts {
 /// The state of a server that has started.
 #[derive(Clone, Debug, Default)]
 pub struct Progress {
-    /// `None` during an election.
+    /// The server's role, or `None` during an election.
     pub role: Option<Mode>,
     /// Whether the server accepts clients.
     pub is_serving: bool,
     /// Transactions since startup.
     pub transactions: u64,
-    /// Snapshots since startup.
+    /// The number of snapshots since startup.
     pub snapshots: u64,
-    /// `None` for a standalone server.
+    /// The server's state as an ensemble member, or `None` for a standalone server.
     pub voting: Option<Voting>,
 }
 
 /// The state of an ensemble member.
 #[derive(Clone, Debug, Default)]
 pub struct Voting {
-    /// The epoch of its present or last leader.
+    /// The epoch of the member's current leader, or of its last leader if it has none now.
     pub epoch: u32,
-    /// Its present leader.
+    /// The member's current leader.
     pub leader: Option<ServerId>,
     /// The number of members that vote.
     pub voters: u64,
@@ -72,7 +73,8 @@ pub struct Voting {
 pub struct Learner {
     /// Whether it has finished synchronizing.
     pub is_synced: bool,
-    /// Proposals that it has not acknowledged. `None` for an observer, which acknowledges none.
+    /// The number of proposals that the learner has not acknowledged. `None` for an observer, because observers send no
+    /// acknowledgments.
     pub lag: Option<u64>,
 }
 
@@ -83,16 +85,16 @@ pub struct Process {
     pub started: WallTime,
     /// User and system time of all its threads.
     pub cpu_time: Duration,
-    /// Its address space, in bytes.
+    /// The size of the process's virtual address space, in bytes.
     pub virtual_bytes: Option<u64>,
-    /// Its resident memory, in bytes.
+    /// The process's resident memory, in bytes.
     pub resident_bytes: Option<u64>,
 }
 
 /// The file system of one directory.
 #[derive(Clone, Copy, Debug)]
 pub struct Disk {
-    /// `data` or `log`.
+    /// Which directory this is: `data` or `log`.
     pub directory: &'static str,
     /// Bytes that an unprivileged user can still write.
     pub available_bytes: u64,
@@ -101,7 +103,7 @@ pub struct Disk {
 }
 
 impl Facts {
-    /// `None` during startup and elections.
+    /// The server's role, or `None` during startup and elections.
     pub(super) fn role(&self) -> Option<Mode> {
         self.progress.as_ref()?.role
     }

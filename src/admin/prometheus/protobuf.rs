@@ -8,7 +8,7 @@ use prost::Message;
 use super::family::{self, Family, Kind, Series, Value};
 use super::histogram::{self, SCHEMA, ZERO_THRESHOLD};
 
-/// Encodes each family that has a series, with its length before it.
+/// Encodes each metric family as a length-prefixed message. Skips families that have no series.
 pub(super) fn encode(families: &[Family]) -> Vec<u8> {
     let mut bytes = Vec::new();
     for family in families.iter().filter(|family| !family.series.is_empty()) {
@@ -77,7 +77,7 @@ struct LabelPair {
     value: String,
 }
 
-/// The messages `Gauge` and `Counter`.
+/// Represents both the `Gauge` and the `Counter` protobuf message.
 #[derive(Message)]
 struct Number {
     #[prost(double, required, tag = "1")]
@@ -109,7 +109,8 @@ struct Quantile {
     value: f64,
 }
 
-/// Both forms of a histogram. A scraper that does not know native histograms reads the classic buckets.
+/// A histogram with both classic and native buckets. A scraper that does not support native histograms reads the
+/// classic buckets.
 #[derive(Message)]
 struct Histogram {
     #[prost(uint64, required, tag = "1")]
@@ -164,7 +165,7 @@ struct Bucket {
     bound: f64,
 }
 
-/// Consecutive native buckets.
+/// A range of consecutive buckets in a Prometheus native histogram.
 #[derive(Message)]
 struct Span {
     /// The index of the first bucket, relative to the end of the previous span.

@@ -1,4 +1,4 @@
-//! The sliding window of the quantiles in Apache's summaries.
+//! The sliding time window over which quantiles are computed for the Prometheus summaries that Apache also exports.
 //!
 //! The threads that record values know nothing about windows. Instead, this module saves a copy of all summaries every
 //! two minutes. It computes a quantile from the difference between the current values and the oldest copy. The window
@@ -14,10 +14,10 @@ use crate::time::Instant;
 
 const LENGTH: Duration = Duration::from_mins(10);
 
-/// Earlier copies of all summaries.
+/// Periodic copies of all summaries, from which the quantiles of the sliding window are computed.
 #[derive(Debug)]
 pub struct Window {
-    /// Oldest first.
+    /// The saved copies other than `newest`, oldest first.
     older: VecDeque<Checkpoint>,
     newest: Checkpoint,
 }
@@ -34,7 +34,7 @@ impl Window {
     /// How often the owner must call [`Window::advance`].
     pub const STEP: Duration = Duration::from_mins(2);
 
-    /// The window of a server that starts at `now`.
+    /// Creates an empty window for a server that starts at `now`.
     pub const fn new(now: Instant) -> Self {
         Self { older: VecDeque::new(), newest: Checkpoint { at: now, summaries: BTreeMap::new() } }
     }

@@ -93,9 +93,9 @@ pub(super) enum Workload {
     Set,
     /// create, with a separate parent for each connection
     Create,
-    /// delete of --keys znodes, which are recreated (not measured) whenever they run out
+    /// delete of --keys znodes; when none are left, they are recreated, and that step is not measured
     Delete,
-    /// exists of keys
+    /// exists requests on the keys
     Exists,
     /// getChildren2 of keys; --children sets the number of children per key
     Children,
@@ -107,14 +107,15 @@ pub(super) enum Workload {
     Ephemeral,
     /// Session lifecycle: each connection repeatedly connects, creates an ephemeral znode and closes
     Session,
-    /// Repeated setData on a znode that --watchers connections watch; measures the latency of each event
+    /// Repeated setData on one watched znode (--watchers sets the number of watching connections); measures the latency
+    /// of each event
     Watch,
     /// Open and close sessions as fast as possible, --connections at a time
     Connect,
 }
 
 impl Workload {
-    /// The name on the command line.
+    /// The workload's name, as written on the command line.
     pub(super) fn name(self) -> String {
         self.to_possible_value().expect("every workload has a name").get_name().to_owned()
     }
@@ -155,7 +156,7 @@ pub(super) struct LoadArgs {
     #[arg(value_enum, value_name = "WORKLOAD")]
     pub(super) workload: Workload,
 
-    /// Servers; the connections are spread over them.
+    /// Servers to connect to. The connections are spread over them.
     #[arg(long, value_name = "HOST:PORT,...", default_value = "127.0.0.1:2181", help_heading = "Load")]
     pub(super) hosts: String,
 
@@ -203,7 +204,7 @@ pub(super) struct LoadArgs {
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000), help_heading = "Work")]
     pub(super) multi_ops: u32,
 
-    /// For children: children per key.
+    /// For the children workload: number of child znodes per key.
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1_000_000), help_heading = "Work")]
     pub(super) children: u32,
 

@@ -23,17 +23,17 @@ const BATCH_LEN_MAX: usize = 256 << 10;
 pub(super) enum Op {
     /// getData.
     Get,
-    /// setData.
+    /// Replaces a znode's data with `setData`.
     Set,
-    /// create.
+    /// Creates a znode.
     Create,
     /// delete.
     Delete,
-    /// exists.
+    /// Reads a znode's stat with `exists`.
     Exists,
-    /// getChildren2.
+    /// A `getChildren2` request.
     Children,
-    /// multi.
+    /// A `multi` request.
     Multi,
     /// From the start of a TCP connection to the granted session.
     Connect,
@@ -43,7 +43,7 @@ pub(super) enum Op {
     Session,
     /// getData that sets a watch.
     Watch,
-    /// From sending a setData until a watcher receives the event.
+    /// The time from sending a setData until a watcher receives the event.
     Event,
 }
 
@@ -99,7 +99,7 @@ pub(super) enum State {
     Connecting,
     /// Waiting for the connect response.
     Opening,
-    /// Requests may be made.
+    /// The connection may send requests.
     Open,
 }
 

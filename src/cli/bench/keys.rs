@@ -7,7 +7,7 @@ pub(crate) enum Distribution {
     Uniform,
     /// A few keys get most requests (Zipf's law with exponent 0.99, as in YCSB); key 0 is the most popular.
     Zipfian,
-    /// Keys in order, wrapping around at the end.
+    /// Keys are used in order. After the last key, the sequence starts again.
     Sequential,
 }
 
@@ -52,8 +52,8 @@ pub(super) struct Keys {
 enum Kind {
     Uniform,
     Zipfian(Zipf),
-    /// Keys in order. Each thread starts at a different key and advances by `step`, so that the keys are divided among
-    /// the threads.
+    /// Uses the keys in sequential order. Each thread starts at a different key and advances by `step`, so that the
+    /// keys are divided among the threads.
     Sequential {
         next: u32,
         step: u32,

@@ -19,7 +19,7 @@ pub(super) const FORMAT: &str = "zoo-bench-1";
 /// from 0 to 50 %. It has the same number of rows for 50 to 75 %, for 75 to 87.5 %, and so on.
 const TICKS_PER_HALF: u32 = 5;
 
-/// One second of the measured time.
+/// The statistics of one second of the measurement.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Moment {
     pub(super) second: u64,
@@ -35,7 +35,7 @@ pub(super) struct Outcome {
     pub(super) workload: String,
     pub(super) options: Value,
     pub(super) servers: Vec<String>,
-    /// Seconds since 1970.
+    /// The start time, in seconds since 1970.
     pub(super) started: u64,
     /// Duration of the measurement.
     pub(super) seconds: f64,
@@ -204,7 +204,8 @@ impl Outcome {
         );
     }
 
-    /// Writes `PREFIX.hgrm`, and one for each operation if there are several.
+    /// Writes the latency percentiles to `PREFIX.hgrm`. If the run had several operation types, also writes
+    /// `PREFIX-OPERATION.hgrm` for each.
     pub(super) fn write_percentiles(&self, prefix: &Path) -> io::Result<()> {
         let with = |end: &str| {
             let mut name = prefix.as_os_str().to_owned();

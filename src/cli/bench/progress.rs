@@ -55,7 +55,7 @@ impl Screen {
         }
     }
 
-    /// Prints a permanent line, unless quiet.
+    /// Prints a line that progress updates do not overwrite. Prints nothing in quiet mode.
     pub(super) fn say(&mut self, line: &str) {
         self.clear();
         if !self.is_quiet {
@@ -64,7 +64,7 @@ impl Screen {
     }
 }
 
-/// Shows `done` out of `total` until `over` receives a message or disconnects.
+/// Displays the progress as "`done` of `total`". Returns when the channel `over` receives a message or disconnects.
 pub(super) fn count(screen: &mut Screen, what: &str, done: &AtomicU64, total: u64, over: &Receiver<()>) {
     while over.recv_timeout(Duration::from_millis(500)) == Err(RecvTimeoutError::Timeout) {
         screen.show(&format!("{what}: {} of {}", grouped(done.load(Ordering::Relaxed)), grouped(total)));
@@ -85,7 +85,7 @@ impl Timeline {
         Self { threads, open: BTreeMap::new(), moments: Vec::new() }
     }
 
-    /// Collects and shows each second until all threads have finished.
+    /// Collects the threads' results for each second of the run and displays them, until all threads have finished.
     pub(super) fn follow(&mut self, screen: &mut Screen, label: &str, duration: Duration, seconds: &Receiver<Second>) {
         let mut errors = BTreeMap::new();
         while let Ok(second) = seconds.recv() {
@@ -110,7 +110,8 @@ impl Timeline {
         screen.clear();
     }
 
-    /// Adds one thread's report. Returns the merged second once all threads have completed it.
+    /// Adds one thread's latencies for one second of the run. Returns the combined statistics of that second once every
+    /// thread has finished reporting it.
     fn add(&mut self, second: &Second) -> Option<Moment> {
         let (threads, values) = self.open.entry(second.number).or_insert_with(|| (0, histogram()));
         *threads += usize::from(second.is_whole);
@@ -158,7 +159,8 @@ mod tests {
         assert!(timeline.add(&second(0, 1000)).is_none());
         let both = timeline.add(&second(0, 2000)).expect("both threads have reported");
         assert_eq!((both.operations, both.p50_us, both.max_us), (20, 1.0, 2.0));
-        // A run can be measured in several parts. Here one part ends during second 2, and the next completes it.
+        // A run can consist of several measurements. Here one measurement ends during second 2, and the next reports
+        // the rest of that second.
         let part = Second { is_whole: false, ..second(2, 1000) };
         assert!(timeline.add(&part).is_none() && timeline.add(&part).is_none());
         timeline.add(&second(2, 1000));

@@ -11,7 +11,7 @@ use crate::wire::error_code::ErrorCode;
 /// One hour, in nanoseconds. Longer latencies are clamped to this value.
 const LATENCY_MAX: u64 = 3_600_000_000_000;
 
-/// Significant digits of latencies.
+/// The precision with which latencies are recorded, in significant decimal digits.
 const DIGITS: u8 = 3;
 
 /// The maximum number of wrong answers that are kept as examples.
@@ -19,7 +19,7 @@ const EXAMPLES_MAX: usize = 5;
 
 const SECOND: u64 = 1_000_000_000;
 
-/// A histogram of nanoseconds.
+/// Creates an empty histogram for latencies in nanoseconds.
 pub(super) fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LATENCY_MAX, DIGITS).expect("constant bounds")
 }
@@ -45,7 +45,7 @@ struct OpRecord {
 
 #[derive(Debug)]
 pub(super) struct Recorder {
-    /// The measurement window, in nanoseconds since the run began.
+    /// The measurement window runs from `from` to `until`. Both are in nanoseconds since the run began.
     from: u64,
     until: u64,
     /// Nanoseconds measured in earlier parts of the run.
@@ -56,7 +56,7 @@ pub(super) struct Recorder {
     second: u64,
     seconds: Option<Sender<Second>>,
     pub(super) faults: Faults,
-    /// Successful `headline` operations within the measurement window.
+    /// The number of successful operations in the measurement window. Only the kinds listed in `headline` count.
     pub(super) operations: u64,
     /// In a fixed-rate run: how late requests were sent, measured from their due time to the socket write.
     pub(super) lateness: Option<Histogram<u64>>,
@@ -83,7 +83,8 @@ pub(super) struct Faults {
     pub(super) requests_lost: u64,
     /// Requests that timed out.
     pub(super) unanswered: u64,
-    /// At a fixed rate: requests that were due but never sent, because too many were outstanding.
+    /// Requests that were due but never sent, because too many were outstanding. This happens only in a run at a fixed
+    /// rate.
     pub(super) unsent: u64,
 }
 
@@ -115,7 +116,7 @@ impl Faults {
             + self.unanswered
     }
 
-    /// Error counts for the table and the JSON output.
+    /// The error counts by error name, for the result table and the JSON output.
     pub(super) fn errors_by_name(&self) -> BTreeMap<String, u64> {
         let mut named = BTreeMap::new();
         for (code, count) in &self.errors {
@@ -171,7 +172,8 @@ impl Recorder {
         now >= self.from && now < self.until
     }
 
-    /// Reports completed seconds. Call this in every iteration of the event loop.
+    /// Reports the results of the previous second once `now` is in a new one. Call this in every iteration of the event
+    /// loop.
     pub(super) fn turn(&mut self, now: u64) {
         if now < self.from {
             return;
@@ -204,7 +206,7 @@ impl Recorder {
         self.op(op).total.saturating_record(waited);
     }
 
-    /// Records the send delay of a fixed-rate request.
+    /// Records how long after its scheduled time a request was sent, in a run with a fixed request rate.
     pub(super) fn made_late(&mut self, late: u64, now: u64) {
         if self.measures(now) {
             self.lateness.get_or_insert_with(histogram).saturating_record(late);

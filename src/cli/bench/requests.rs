@@ -56,7 +56,7 @@ impl Layout {
         format!("{}/n{}", self.scratch, PLACES[0])
     }
 
-    /// The path template of the parent below which one connection creates its znodes. Placeholder 0 stands for the
+    /// The path template for the parent of the znodes that one connection creates. Placeholder 0 stands for the
     /// connection's number.
     pub(super) fn parent(&self) -> String {
         format!("{}/{}", self.scratch, PLACES[0])
@@ -69,8 +69,9 @@ impl Layout {
     }
 }
 
-/// Builds the template of a create request. Two numbers are filled into the template for each request, for example
-/// those of a key and of its child. `place` (0 or 1) selects the number that is written into the znode's data.
+/// Builds the template of a create request. A template has two placeholders, which each request fills with numbers,
+/// such as a key's number and its child's number. `place` (0 or 1) selects the placeholder that goes into the znode's
+/// data.
 pub(super) fn create(path: &str, pattern: &Pattern, place: usize, mode: CreateMode) -> Template {
     let data = pattern.with_place(place);
     Template::new(OpCode::CREATE, |out| {
@@ -78,12 +79,12 @@ pub(super) fn create(path: &str, pattern: &Pattern, place: usize, mode: CreateMo
     })
 }
 
-/// A delete of any version.
+/// A `delete` request that skips the version check.
 pub(super) fn delete(path: &str) -> Template {
     Template::new(OpCode::DELETE, |out| PathVersionRequest { path: path.into(), version: -1 }.encode(out))
 }
 
-/// A setData of any version.
+/// A setData request that skips the version check.
 pub(super) fn set(path: &str, pattern: &Pattern) -> Template {
     let data = pattern.with_place(0);
     Template::new(OpCode::SET_DATA, |out| {
@@ -120,9 +121,9 @@ pub(super) struct Requests {
     multi: Template,
     create: Template,
     delete: Template,
-    /// The keys of one multi.
+    /// The numbers of the znodes that the current multi request writes.
     numbers: Vec<u32>,
-    /// The expected path in a create response, without the trailing numbers.
+    /// The expected prefix of the path in a create response. Numbers follow this prefix.
     child_head: Vec<u8>,
 }
 
@@ -306,7 +307,7 @@ pub(super) struct Deletes<'a> {
 }
 
 impl<'a> Deletes<'a> {
-    /// Creates one thread's share of the deletes. The znodes are numbered `0..count` and divided among the threads.
+    /// Returns the delete workload for one thread. The znodes are numbered `0..count` and divided among the threads.
     pub(super) const fn new(template: &'a Template, count: u32, thread: u32, threads: u32) -> Self {
         Self { template, next: thread, step: threads, count }
     }

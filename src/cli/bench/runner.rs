@@ -138,7 +138,7 @@ fn resolve(hosts: &[HostPort]) -> Result<Arc<[SocketAddr]>, Failure> {
 /// The znodes that this run created.
 #[derive(Debug, Default)]
 struct Made {
-    /// Skip the cleanup.
+    /// Whether to keep the znodes instead of deleting them after the run.
     is_kept: bool,
     /// The paths that this run created for `--root`: the root itself and any missing ancestors.
     roots: Vec<String>,
@@ -255,7 +255,7 @@ impl<'a> Runner<'a> {
         numbers: impl Fn(&Worker, u32) -> Numbers,
     ) -> Result<(), Failure> {
         let done = AtomicU64::new(0);
-        // After a signal no more znodes are made, but those that exist are still removed.
+        // A signal stops the creation of znodes, but not their removal.
         let stop = if op == Op::Create { Arc::clone(&self.stop) } else { Arc::new(AtomicBool::new(false)) };
         let mut works = Vec::new();
         for (thread, worker) in self.workers.iter().enumerate() {
@@ -461,7 +461,7 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
-    /// Runs one part of the measurement, with the same workload on every thread.
+    /// Runs one phase of the measurement: `warm_up`, then `duration`. Every thread runs the same kind of workload.
     fn part<W: Work + Send>(
         &mut self,
         measured: &mut Measured,
@@ -606,7 +606,7 @@ fn nanoseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// The merged measurements of all threads and all parts of the run.
+/// The measurements of the whole run, merged across all threads.
 #[derive(Debug)]
 struct Measured {
     timeline: Timeline,
@@ -618,7 +618,7 @@ struct Measured {
     received_bytes: u64,
     /// Total measured time.
     nanoseconds: u64,
-    /// CPU time of this process, and the corresponding wall time.
+    /// `cpu` is the CPU time that this process used during `wall_ns` nanoseconds of wall time.
     cpu: Duration,
     wall_ns: u64,
 }

@@ -10,7 +10,7 @@ use super::worker::{After, Work};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::op::OpCode;
 
-/// Opens the connections without sending requests.
+/// A workload that only opens the connections and sends no requests.
 #[derive(Debug)]
 pub(super) struct Opening;
 
@@ -28,7 +28,7 @@ impl Work for Opening {
     }
 }
 
-/// Closes every session.
+/// A workload that closes every session.
 #[derive(Debug)]
 pub(super) struct Closing {
     left: usize,

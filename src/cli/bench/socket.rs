@@ -12,7 +12,8 @@ const SEAL_LEN_MAX: usize = 64 << 10;
 #[derive(Debug)]
 pub(super) struct Tls {
     pub(super) connector: Connector,
-    /// Each server's host name as the user gave it, by server index. A server's certificate must match its name.
+    /// Each server's host name as the user gave it, by server index. A server's certificate must be valid for that host
+    /// name.
     pub(super) names: Vec<String>,
 }
 

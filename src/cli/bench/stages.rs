@@ -19,7 +19,7 @@ const FIGURES: [&str; 6] = ["avg", "p50", "p99", "p999", "max", "cnt"];
 /// Maps the name of a stage to its statistics, which are keyed by names such as `avg` or `p99`.
 pub(super) type Stages = BTreeMap<String, BTreeMap<String, f64>>;
 
-/// Queries a server. The result is empty if it reports no stages.
+/// Fetches a server's stage statistics with `mntr`. The result is empty if the server reports no stages.
 pub(super) fn ask(host: &HostPort, tls: Option<&Connector>) -> std::io::Result<Stages> {
     four_letter_command(host, "mntr", tls, PATIENCE).map(|output| parse(&output))
 }
@@ -58,7 +58,8 @@ pub(super) fn to_json(told: &[Told]) -> Value {
         .into()
 }
 
-/// Formats the mean during the run, and the percentiles since the server started.
+/// Formats a table of each server's latency stages. The mean covers only this run, while the percentiles cover the time
+/// since the server started.
 pub(super) fn to_table(told: &[Told]) -> String {
     let mut text = String::new();
     for told in told {

@@ -7,7 +7,7 @@ use crate::wire::header::{RequestHeader, Xid};
 use crate::wire::jute::put_frame;
 use crate::wire::op::OpCode;
 
-/// Digits of a number in paths and data.
+/// The fixed number of decimal digits of each number in paths and data.
 pub(super) const DIGITS: usize = 9;
 
 /// The largest number that fits in a placeholder.
@@ -29,7 +29,8 @@ pub(super) struct Template {
 }
 
 impl Template {
-    /// Builds the template of an `op` request. `encode` appends the body, in which [`PLACES`] stand for numbers.
+    /// Builds the template of an `op` request. `encode` appends the request's body, and writes one of the placeholders
+    /// in [`PLACES`] wherever a number is to be inserted later.
     pub(super) fn new(op: OpCode, encode: impl FnOnce(&mut Vec<u8>)) -> Self {
         let mut frame = Vec::new();
         put_frame(&mut frame, |out| {
@@ -65,7 +66,7 @@ impl Template {
         self.frame.len()
     }
 
-    /// Appends the frame with this xid and these numbers.
+    /// Appends a copy of the frame to `out`, and fills in `xid` and the placeholders for `numbers`.
     pub(super) fn put(&self, out: &mut Vec<u8>, xid: i32, numbers: &[u32]) {
         let start = out.len();
         out.extend_from_slice(&self.frame);
@@ -107,7 +108,8 @@ impl Pattern {
         self.len
     }
 
-    /// Returns the znode data for a request template, with placeholder `place` (0 or 1) instead of the key's number.
+    /// Returns the znode data for a request template. The data has a placeholder where the key's number belongs.
+    /// `place` (0 or 1) selects the placeholder from `PLACES`.
     pub(super) fn with_place(&self, place: usize) -> Vec<u8> {
         let mut data = Vec::with_capacity(self.len);
         if self.len >= DIGITS {

@@ -14,7 +14,7 @@ use crate::wire::op::OpCode;
 use crate::wire::stat::Stat;
 use crate::wire::watch_event::EventType;
 
-/// States of a watcher.
+/// The states of a watcher: it has no watch (`IDLE`), has requested one (`ASKED`), or its watch is set (`ARMED`).
 const IDLE: u32 = 0;
 const ASKED: u32 = 1;
 const ARMED: u32 = 2;
@@ -27,7 +27,7 @@ pub(super) struct Watch {
     get: Template,
     set: Template,
     path: String,
-    /// When the last setData was made.
+    /// The time from which the latency of the last setData request is measured.
     set_since: Option<u64>,
 }
 

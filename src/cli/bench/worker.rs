@@ -35,8 +35,8 @@ const RETRY: u64 = 100_000_000;
 /// Timeout for opening a session, in nanoseconds.
 const OPEN_MAX: u64 = 20_000_000_000;
 
-/// The time, in nanoseconds, after which the worker gives up. This applies in two cases: the worker waits for responses
-/// after its last request, or none of its connections is open.
+/// How long the worker waits before it gives up, in nanoseconds. This limits the wait for responses after the last
+/// request, and the time without any open connection.
 const PATIENCE: u64 = 30_000_000_000;
 
 /// Maximum concurrent connection attempts per thread, so that the server's accept queue does not overflow. Churn
@@ -54,7 +54,7 @@ pub(super) trait Work {
     /// Validates the body of a successful response.
     fn check(&mut self, connection: &Connection, slot: Slot, zxid: i64, body: &[u8]) -> Result<(), &'static str>;
 
-    /// Whether this error counts as success.
+    /// Whether the workload counts an operation that failed with this error code as successful.
     fn excuses(&self, _op: Op, _error: i32) -> bool {
         false
     }
@@ -93,13 +93,14 @@ pub(super) trait Work {
     }
 }
 
-/// The action after a response.
+/// What the worker does after it has received a response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum After {
     /// Send the next request.
     Go,
-    /// Send the next request, and also let the thread's first connection send. The watch workload returns this when the
-    /// last watcher has set its watch, because the first connection (the writer) waits for that.
+    /// Send the next request, and also let the thread's first connection send. In the watch workload, the first
+    /// connection is the writer, which waits until all watches are set. The workload returns this value when the last
+    /// watch is set.
     First,
     /// The session and its connection are closed.
     Ended,
@@ -138,7 +139,7 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// How many of a thread's connections follow the rate.
+    /// How many of a thread's connections send requests at the fixed rate.
     fn paced(&self, connections: usize) -> usize {
         if self.is_of_first { 1 } else { connections }
     }
@@ -151,7 +152,7 @@ impl Pace {
 /// Why a connection ended.
 #[derive(Debug)]
 enum Lost {
-    /// A socket error.
+    /// The server closed the connection.
     Socket(std::io::Error),
     /// The server closed it.
     Closed,
@@ -195,7 +196,7 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    /// Creates a worker whose connections have these numbers and are spread over the hosts.
+    /// Creates a worker with one connection for each entry of `numbers`. The connections are spread over `hosts`.
     pub(super) fn new(
         base: Instant,
         hosts: &Arc<[SocketAddr]>,
@@ -317,7 +318,8 @@ impl Worker {
             let (at, round) = self.turn;
             let connection = &mut self.connections[at];
             connection.owed += 1;
-            // Connections become due in round-robin order, so once `due` has all of them, more would be duplicates.
+            // Connections become due in round-robin order. Once `due` contains every connection, a further entry would
+            // be a duplicate.
             if due.len() < self.connections.len() {
                 due.push(at);
             }
@@ -336,7 +338,8 @@ impl Worker {
         }
     }
 
-    /// Sends a connection's next requests, or starts its next session in a churn workload.
+    /// Sends a connection's next requests. In a workload that keeps opening and closing sessions (churn), reopens the
+    /// connection if it is closed.
     fn serve<W: Work>(
         &mut self,
         at: usize,
@@ -397,7 +400,8 @@ impl Worker {
                         connection.made += 1;
                         record.made_late(now.saturating_sub(since), now);
                     }
-                    // The run is ending, so send no new requests. Only churn workloads go on, to finish each session.
+                    // The run is ending, so send no new requests. Only workloads that keep opening and closing sessions
+                    // continue, to finish their open sessions.
                     None if !self.issuing && !W::CHURNS => break,
                     None => {
                         if !work.next(connection, now) {
@@ -424,7 +428,7 @@ impl Worker {
         }
     }
 
-    /// Handles a readiness event.
+    /// Handles a connection whose socket the poller reports as ready.
     fn react<W: Work>(
         &mut self,
         ready: Ready,
@@ -489,8 +493,8 @@ impl Worker {
         if self.down.is_empty() { Ok(()) } else { self.open_some(plan, record, now) }
     }
 
-    /// Reads and handles available data. Returns the time of the read and a flag. The flag is true if a response
-    /// resulted in `After::First`, which means that the thread's first connection may now send.
+    /// Reads and handles the available data. Returns the time of the read, and whether the thread's first connection
+    /// may now send (`After::First`).
     fn receive<W: Work>(
         &mut self,
         at: usize,
@@ -545,7 +549,8 @@ impl Worker {
                 After::First => is_first_waiting = true,
                 After::Go => {}
             }
-            // A short read has drained the socket. Read again only to get an EOF or error that the poller reported.
+            // A short read means that the socket has no more data. Read again only if the poller has reported an EOF or
+            // an error.
             if len < self.buffer.len() && !has_ended {
                 return Ok((now, is_first_waiting));
             }
@@ -695,7 +700,7 @@ fn is_busy<W: Work>(connection: &Connection, plan: &Plan<'_>) -> bool {
     }
 }
 
-/// The context for handling the bytes of one read.
+/// The state needed to process the bytes that one socket read returned.
 struct Turn<'a, 'p, W> {
     connection: &'a mut Connection,
     work: &'a mut W,

@@ -11,7 +11,8 @@ use super::print;
 use crate::wire::acl::Acl;
 use crate::wire::stat::Stat;
 
-/// The answer of one command. The names of its fields are part of the interface: `zoo-server shell --help` lists them.
+/// The output of one command, as text and as JSON fields. The field names are a public interface: `zoo-server shell
+/// --help` lists them.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Answer {
     text: Vec<u8>,
@@ -36,13 +37,13 @@ impl Answer {
         self
     }
 
-    /// Adds a field to the object.
+    /// Adds a field to the JSON object.
     pub(super) fn field(mut self, name: &str, value: impl Into<Value>) -> Self {
         self.fields.insert(name.to_owned(), value.into());
         self
     }
 
-    /// Adds data to the object: as text, if it is UTF-8, and as base64.
+    /// Adds `data` to the JSON object in two fields: `data` as text (null unless it is UTF-8), and `data_base64`.
     pub(super) fn data(self, data: Option<&[u8]>) -> Self {
         let text = data.and_then(|data| std::str::from_utf8(data).ok());
         self.field("data", text).field("data_base64", data.map(|data| BASE64.encode(data)))
@@ -70,7 +71,7 @@ impl Answer {
         )
     }
 
-    /// Adds an ACL to the text and to the object.
+    /// Adds an ACL to both forms of the answer: the text and the JSON object.
     pub(super) fn acl(self, entries: &[Acl<'_>]) -> Self {
         let answer = if entries.is_empty() { self } else { self.line(print::acl(entries)) };
         let entry = |entry: &Acl<'_>| {

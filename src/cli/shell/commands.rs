@@ -37,7 +37,7 @@ impl Command {
         format!("{} {}", self.name, self.syntax)
     }
 
-    /// `line` holds the words after the command's name.
+    /// Parses the arguments and runs the command. `line` holds the words after the command's name.
     pub(super) fn run(&self, context: &Context<'_>, line: &[String]) -> Result<Answer, Failure> {
         let parsed = Parsed::parse(self.options, line)?;
         if parsed.words.len() < self.words_min {
@@ -50,7 +50,7 @@ impl Command {
 const ADD_WATCH_SYNTAX: &str = "[-m mode] path # optional mode is one of [PERSISTENT, PERSISTENT_RECURSIVE] - default is \
                                 PERSISTENT_RECURSIVE";
 
-/// In the order of the usage text.
+/// The shell's commands, in the order in which the usage text lists them.
 pub(super) const COMMANDS: &[Command] = &[
     Command { name: "addWatch", syntax: ADD_WATCH_SYNTAX, options: &[value("m")], words_min: 1, run: add_watch },
     Command { name: "addauth", syntax: "scheme auth", options: &[], words_min: 1, run: add_auth },
@@ -143,7 +143,7 @@ pub(super) const COMMANDS: &[Command] = &[
     Command { name: "whoami", syntax: "", options: &[], words_min: 0, run: who_am_i },
 ];
 
-/// The commands that need no server, with zkCli's usage.
+/// The commands that need no server, each with its arguments as zkCli's help shows them.
 const BUILT_IN: &[(&str, &str)] = &[
     ("connect", "host:port"),
     ("exit", ""),

@@ -1,4 +1,4 @@
-//! `config` and `reconfig`: the ensemble's configuration, shown and changed.
+//! The shell commands `config` and `reconfig`, which show and change the ensemble's configuration.
 
 use std::fs;
 
@@ -10,7 +10,7 @@ use super::options::Parsed;
 pub(super) const RECONFIG_SYNTAX: &str = "[-s] [-v version] [[-file path] | [-members serverID=host:port1:port2;port3[,...]*]] | \
                                [-add serverId=host:port1:port2;port3[,...]]* [-remove serverId[,...]*]";
 
-/// `config [-c] [-w] [-s]`.
+/// Runs `config [-c] [-w] [-s]`, which prints the ensemble's configuration.
 pub(super) fn config(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let (data, stat) = context.client.config(parsed.has("w"))?;
     let data = data.unwrap_or_else(|| b"null".to_vec());
@@ -25,7 +25,7 @@ pub(super) fn config(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, F
     Ok(answer.stat(&stat, parsed.has("s")))
 }
 
-/// `reconfig`, either incremental or with a full member list.
+/// Runs the `reconfig` command, which either adds and removes members or replaces the whole member list.
 pub(super) fn reconfig(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let given = |name: &str| parsed.value(name);
     let by_all = given("file").is_some() || given("members").is_some();

@@ -1,4 +1,4 @@
-//! Failed commands, with zkCli's messages, because scripts match on that text.
+//! Errors of shell commands. Their messages are the same as zkCli's, because scripts depend on that text.
 
 use crate::client::{Error, ErrorCode, ErrorKind};
 

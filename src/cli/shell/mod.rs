@@ -49,7 +49,7 @@ use screen::{Form, Screen};
 
 use crate::client::Client;
 
-/// Lines that the history file keeps.
+/// Maximum number of lines in the history file.
 const HISTORY_LINES_MAX: usize = 1000;
 
 /// How many lines `history` shows before the present one.
@@ -129,7 +129,7 @@ struct Shell {
     invocation: Invocation,
     screen: Arc<Screen>,
     client: Arc<Client>,
-    /// All lines so far. A line's number is its index.
+    /// The command lines entered so far. The index of a line is its number in the history.
     history: Vec<String>,
     last: Ending,
     is_over: bool,
@@ -299,7 +299,7 @@ impl Shell {
     }
 }
 
-/// Starts a client, and waits for its connection if that was asked for.
+/// Starts a client. If `invocation.wait_for_connection` is set, waits until the client is connected.
 fn connect(invocation: &Invocation, screen: &Arc<Screen>) -> Result<Client, Failure> {
     let listener = Arc::clone(screen);
     let builder = Client::builder(&invocation.server)

@@ -6,7 +6,7 @@
 pub(super) struct OptionSpec {
     /// The option's name, without the dash.
     pub(super) name: &'static str,
-    /// Whether a value follows.
+    /// Whether the option takes a value.
     pub(super) has_value: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Stats, times, access control lists and data in zkCli's form.
+//! Formats stats, times, access control lists and data the way zkCli prints them.
 
 use std::fmt::Write;
 
@@ -6,7 +6,7 @@ use crate::client::{ConnectionState, Event, EventType};
 use crate::wire::acl::{Acl, Id, Perms};
 use crate::wire::stat::Stat;
 
-/// A stat block, without a trailing newline.
+/// Formats a stat with one field per line, without a trailing newline.
 pub(super) fn stat(stat: &Stat) -> String {
     format!(
         "cZxid = 0x{:x}\nctime = {}\nmZxid = 0x{:x}\nmtime = {}\npZxid = 0x{:x}\ncversion = {}\ndataVersion = {}\n\
@@ -52,7 +52,7 @@ pub(super) fn list(words: &[String]) -> String {
     format!("[{}]", words.join(", "))
 }
 
-/// An ACL with two lines per entry, without a trailing newline.
+/// Formats an ACL with two lines per entry and no trailing newline.
 pub(super) fn acl(entries: &[Acl<'_>]) -> String {
     let lines: Vec<String> = entries
         .iter()
@@ -64,7 +64,7 @@ pub(super) fn acl(entries: &[Acl<'_>]) -> String {
 const LETTERS: [(char, Perms); 5] =
     [('c', Perms::CREATE), ('d', Perms::DELETE), ('r', Perms::READ), ('w', Perms::WRITE), ('a', Perms::ADMIN)];
 
-/// The letters of permissions.
+/// Formats permissions with one letter each, such as `r` for read.
 pub(super) fn perms(perms: Perms) -> String {
     LETTERS.iter().filter(|(_, bit)| perms.intersects(*bit)).map(|(letter, _)| letter).collect()
 }
@@ -131,7 +131,7 @@ pub(super) fn event(event: &Event) -> String {
     format!("WatchedEvent state:{state} type:{} path:{path}", event_type(kind))
 }
 
-/// The name in Apache's `EventType`.
+/// The name of `kind` in Apache's `EventType` enum.
 pub(super) const fn event_type(kind: EventType) -> &'static str {
     match kind {
         EventType::None => "None",
@@ -145,7 +145,7 @@ pub(super) const fn event_type(kind: EventType) -> &'static str {
     }
 }
 
-/// The name in Apache's `ZooKeeper.States`, for the prompt.
+/// The name of `state` in Apache's `ZooKeeper.States`. The shell shows it in the prompt.
 pub(super) const fn connection_state(state: ConnectionState) -> &'static str {
     match state {
         ConnectionState::Connecting => "CONNECTING",

@@ -82,7 +82,7 @@ pub(super) fn list(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Fai
     Ok(answer)
 }
 
-/// `setquota -n|-b|-N|-B val path`.
+/// Runs `setquota -n|-b|-N|-B val path`, which sets one limit of the quota on `path`.
 pub(super) fn set(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let path = &parsed.words[0];
     if path.starts_with(ROOT) {
@@ -105,7 +105,7 @@ pub(super) fn set(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Fail
     Ok(Answer::default())
 }
 
-/// `delquota [-n|-b|-N|-B] path`.
+/// Runs `delquota [-n|-b|-N|-B] path`. With a flag, removes only that limit. Without one, deletes the whole quota.
 pub(super) fn delete(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let path = &parsed.words[0];
     let kind = one_kind(parsed)?;

@@ -21,13 +21,14 @@ use crate::client::Event;
 struct Edited {
     prompt: String,
     line: String,
-    /// Bytes before the cursor.
+    /// The cursor's position in the line, in bytes.
     pos: usize,
 }
 
 impl Edited {
     /// Returns the terminal output that prints `text` above the line being typed. The output erases that line and
-    /// prints `text` in its place. It then redraws the prompt and the line below, and restores the cursor position.
+    /// prints `text` in its place. Below `text`, it then redraws the prompt and the typed line, and restores the cursor
+    /// position.
     fn with_text_above(&self, text: &str) -> String {
         let behind_cursor = self.line.get(self.pos..).map_or(0, |rest| rest.chars().count());
         let back = if behind_cursor > 0 { format!("\x1b[{behind_cursor}D") } else { String::new() };
@@ -38,9 +39,9 @@ impl Edited {
 /// How answers are written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Form {
-    /// As zkCli writes them.
+    /// Plain text in zkCli's format.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 

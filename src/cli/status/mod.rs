@@ -14,7 +14,7 @@ use super::logging::{complain, say};
 use super::{EXIT_CONFIG, EXIT_FAILED};
 use crate::client::ConnectString;
 
-/// No server serves clients, or none responds.
+/// The exit code if no server serves clients, or if none responds.
 const EXIT_UNAVAILABLE: u8 = 3;
 
 /// The default ports of a local server. The admin port comes first, because it reports more.

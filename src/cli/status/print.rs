@@ -8,7 +8,7 @@ use crate::admin::health::{Health, Role, State};
 
 const HEADINGS: [&str; 7] = ["SERVER", "ID", "ROLE", "STATE", "ZXID", "CLIENTS", "NOTE"];
 
-/// The state of an address that gave no report.
+/// The state that is printed for a server from which no health report was received.
 const UNREACHABLE: &str = "unreachable";
 
 /// One row for each server, then the verdict.
@@ -21,7 +21,7 @@ pub(super) fn table(answers: &[Answer], verdict: &Verdict) -> String {
         lines.push(cells.join("  ").trim_end().to_owned());
     }
     lines.extend([String::new(), format!("{}: {}", verdict.level.name(), verdict.reason)]);
-    // Keep a server from sending escape sequences to the terminal.
+    // Replace control characters, so that a server cannot send escape sequences to the terminal.
     lines.iter().map(|line| line.replace(char::is_control, "?") + "\n").collect()
 }
 
@@ -48,7 +48,8 @@ fn row(answer: &Answer) -> [String; 7] {
     ]
 }
 
-/// One object. Each server has the keys of `/health/ready`, and its address.
+/// Formats the status as one JSON object. Each server's entry has the same keys as the `/health/ready` response, plus
+/// `address`.
 pub(super) fn json(answers: &[Answer], verdict: &Verdict) -> String {
     let server = |answer: &Answer| {
         let mut object = answer.health().unwrap_or(&Health::new(State::NotServing)).to_json();

@@ -29,9 +29,9 @@ pub(super) fn give(path: &Path, like: &Path) -> io::Result<()> {
     }
 }
 
-/// Restricts the permissions of `folder`, so that it is no more accessible than the reference folder `like`. If the
-/// group cannot read a snapshot or log file in `like`, the group loses all access to `folder`. The same holds for other
-/// users. Does nothing if `like` does not exist.
+/// Restricts the permissions of `folder`, so that it is no more accessible than the reference folder `like`. If any
+/// snapshot or log file in `like` is unreadable for the group, the group loses all access to `folder`. The same rule
+/// applies to the permissions for other users. Does nothing if `like` does not exist.
 pub(super) fn restrict_like(folder: &Path, like: &Path) -> io::Result<()> {
     const GROUP_AND_OTHERS: [u32; 2] = [0o070, 0o007];
     const READ: u32 = 0o444;
@@ -115,7 +115,7 @@ fn create_sibling(link: &Path) -> io::Result<PathBuf> {
     Ok(sibling)
 }
 
-/// Creates a file that is no more accessible than its folder.
+/// Creates a file that has no permissions beyond those of its folder.
 fn create(folder: &Path, name: &str) -> io::Result<Box<dyn Write>> {
     let mode = fs::metadata(folder)?.mode() & 0o666;
     let file = OpenOptions::new().write(true).create_new(true).mode(mode).open(folder.join(name))?;
@@ -157,7 +157,8 @@ pub(super) fn put_in_place(folders: &[PathBuf], last: Zxid) -> io::Result<()> {
     }
     for (folder, place) in folders.iter().zip(&places).rev() {
         if place.exists() {
-            // Swap via `kept`: a direct swap would put the old data in `version-2.new`, which the next export deletes.
+            // Rename the new folder to `kept` before the swap, so that the old data ends up there. A direct swap would
+            // leave the old data in `version-2.new`, which the next export deletes.
             let kept = free_name(place.parent().expect("path has a parent"), &old_name);
             fs::rename(folder, &kept)?;
             exchange(&kept, place)?;

@@ -33,7 +33,7 @@ fn membership(text: &str) -> Membership {
     Membership::parse_text(text).unwrap()
 }
 
-/// The files of server 1.
+/// Creates the `DynamicFiles` of server 1, with `first` as the initial membership.
 fn files(cfg: &Path, data_dir: &Path, first: &Membership) -> DynamicFiles {
     let own = first.members[&ServerId(1)].clone();
     DynamicFiles::new(&ConfigFiles::Static(cfg.to_owned()), data_dir, own, first, None, None)
@@ -191,7 +191,7 @@ fn a_copied_volume_does_not_name_the_servers_of_the_original() {
     files.save(&two, None).unwrap();
     assert_eq!(started(&original), (1, None));
     assert_eq!(started(&copied), (0, None));
-    // Changing only another server's address in zoo.cfg does not mark the volume as copied.
+    // If only another server's address changes in zoo.cfg, the server does not treat its data volume as a copy.
     assert_eq!(started(&original.replace("127.0.0.1:2883", "elsewhere:2883")), (1, None));
 }
 
@@ -228,7 +228,8 @@ fn is_cut(case: &str, home: &Home, saves: &[(Membership, Option<Membership>)], o
     is_cut
 }
 
-/// The process crashes between any two file operations. The next start finds everything saved before, and continues.
+/// Simulates a crash between any two file operations. The next start must find everything that was saved before the
+/// crash, and continue from there.
 #[test]
 fn a_restart_after_a_crash_at_any_operation_finds_what_was_saved() {
     let three = line(1, "participant") + &line(2, "participant") + &line(3, "participant");

@@ -347,7 +347,7 @@ fn single_server_line_runs_standalone() {
     let error = both("clientPort=2346").unwrap_err();
     assert_eq!(error.kind, ErrorKind::Conflict);
     assert!(error.to_string().contains("*:2345 differs from *:2346"), "{error}");
-    // Without `myid`, the server cannot tell that this line is its own, so it has no client port.
+    // Without `myid`, the server cannot tell that the `server.1` line is its own, so it has no client port.
     assert!(Zoo::new("dataDir=DIR\nserver.1=localhost:2888:3888;2345").load().is_err());
 }
 
@@ -495,7 +495,8 @@ fn newest_membership_is_used_from_any_file() {
         let config = zoo.load().unwrap();
         (notices(&config), config.client.listen.unwrap().port, config.quorum.unwrap())
     };
-    // These files are in `dataDir` because zoo.cfg was not writable. Their client port overrides the one in zoo.cfg.
+    // The server saves these files in `dataDir` if zoo.cfg is not writable. Their client port overrides the one in
+    // zoo.cfg.
     let saved =
         [dynamic("5", "server.2=b:1:2;1.1.1.1:2999"), dynamic("1a", "server.1=a:1:2\nserver.2=b:1:2;127.0.0.1:2999")];
     let (notices, port, quorum) = load("", &saved);
@@ -508,7 +509,7 @@ fn newest_membership_is_used_from_any_file() {
     let (notices, port, quorum) = load("version=1a", &saved);
     assert_eq!((quorum.ensemble.version, quorum.ensemble.members.len(), port), (0x1a, 3, 2181));
     assert_eq!(notices, "");
-    // A configuration was proposed before zoo.cfg was ever rewritten.
+    // zoo.cfg has no version yet, but a `.next` file already holds a proposed configuration.
     let next = |text: &str| ("zoo.cfg.dynamic.next".to_owned(), text.to_owned());
     let (_, _, quorum) = load("", &[next("server.2=b:1:2\nserver.4=d:1:2\nversion=7")]);
     assert_eq!((quorum.ensemble.version, quorum.last_seen.unwrap().version), (0, 7));

@@ -93,7 +93,7 @@ fn unprotect(protected: &[u8], secret: &[u8]) -> Result<Vec<u8>, StoreError> {
     if Sha1::new().chain_update(secret).chain_update(&key).finalize()[..] == hash[..] {
         Ok(key)
     } else {
-        // The store password was correct, so this key has a different password.
+        // The store's password was already verified, so this key must be encrypted with a different password.
         Err(StoreError::Password)
     }
 }

@@ -1,7 +1,8 @@
 //! Reads keys and certificates from JKS, PKCS#12 and PEM stores (Apache's `FileKeyStoreLoader`s).
 //!
-//! As in Apache's server, the type is configured or derived from the file extension. As in Java's loaders, JKS and
-//! PKCS#12 are interchangeable: since Java 9, keytool writes PKCS#12 regardless of the file name.
+//! The store type is either configured or derived from the file extension, like in Apache's server. JKS and PKCS#12 are
+//! interchangeable, like in Java's loaders. The reason is that keytool in Java 9 and later writes PKCS#12 regardless of
+//! the file name.
 
 mod jks;
 mod pbe;
@@ -29,7 +30,8 @@ pub(super) enum StoreType {
 }
 
 impl StoreType {
-    /// Uses the configured type name, or else the file extension (`KeyStoreFileType`).
+    /// Determines the store's format from the configured type `name`. Without a name, the file extension decides, as in
+    /// Apache's `KeyStoreFileType`.
     pub(super) fn of(name: Option<&str>, path: &str) -> Result<Self, String> {
         match name.filter(|name| !name.is_empty()) {
             Some(name) => match name.to_ascii_uppercase().as_str() {
@@ -72,17 +74,18 @@ pub(super) enum StoreError {
 pub(super) enum Purpose {
     /// Private keys, with their certificates.
     Keys,
-    /// Certificates that are trusted. Private keys are not decrypted, because their password may differ from the
-    /// store's password.
+    /// Only the trusted certificates are read. Private keys are not decrypted, because their password may differ from
+    /// the store's password.
     Trust,
 }
 
 /// The contents of a store.
 #[derive(Debug, Default)]
 pub(super) struct Store {
-    /// Empty if the store was read as a trust store.
+    /// The private keys with their certificate chains. Empty if the store was read as a trust store.
     pub(super) keys: Vec<Identity>,
-    /// The certificates that belong to no key, and the first certificate in each key's chain (Java's `TrustStoreUtil`).
+    /// The certificates to trust, as in Java's `TrustStoreUtil`: those that belong to no key, and the first certificate
+    /// in each key's chain.
     pub(super) trusted: Vec<CertificateDer<'static>>,
 }
 

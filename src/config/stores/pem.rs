@@ -1,4 +1,5 @@
-//! PEM files (RFC 7468): certificates, and for a key store the private key, encrypted or not (Apache's `PemReader`).
+//! Reads PEM files (RFC 7468), like Apache's `PemReader`. A file holds certificates. A key store also holds the private
+//! key, which may be encrypted.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -36,7 +37,7 @@ pub(super) fn decode(bytes: &[u8], password: &str, purpose: Purpose) -> Result<S
     })
 }
 
-/// Label and bytes of each section.
+/// Returns the label and the decoded bytes of each `BEGIN`/`END` section in a PEM file.
 fn sections(text: &str) -> impl Iterator<Item = Result<(&str, Vec<u8>), StoreError>> {
     let mut rest = text;
     std::iter::from_fn(move || {

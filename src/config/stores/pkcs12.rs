@@ -24,7 +24,7 @@ struct Bags {
 }
 
 struct KeyBag {
-    /// `None` if the file is read as a trust store.
+    /// The unencrypted private key, or `None` if the file is read as a trust store.
     key: Option<Vec<u8>>,
     id: Option<Vec<u8>>,
 }
@@ -41,7 +41,7 @@ pub(super) fn decode(bytes: &[u8], password: &str, purpose: Purpose) -> Result<S
         return Err(StoreError::Malformed("unknown version"));
     }
     let safe = data_of(file.sequence()?)?;
-    // Java also accepts a file without a MAC. Only its permissions protect such a file from tampering.
+    // Java also accepts a file without a MAC. Such a file is protected from tampering only by its file permissions.
     if let Some(mac) = file.optional(tag::SEQUENCE)? {
         pbe::check_mac(mac.items(), password, safe)?;
     }

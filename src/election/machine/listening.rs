@@ -3,7 +3,8 @@
 //!
 //! Such a server may be new, or it may have lost its disk with writes that it acknowledged. In the second case, its
 //! vote could elect a leader without these writes (ZOOKEEPER-2325). Only the other servers know which case applies. So
-//! it first sends a vote that no server counts ([`LOST`]), and their answers decide:
+//! the listening server first sends them a vote that is never counted ([`LOST`]). Its next step depends on their
+//! answers:
 //!
 //! - A quorum has answered, and no answer shows ensemble data: the ensemble is new. The server votes normally, but
 //!   first gives the remaining voters time to answer ([`PATIENCE_WAITS`]). One of them may be a formerly standalone
@@ -30,17 +31,17 @@ use crate::wire::election::{Notification, ServerState};
 /// `finalizeWait` of 200 ms, the ensemble waits 2 s.
 const PATIENCE_WAITS: u32 = 10;
 
-/// The answers of the other servers.
+/// What this server has learned from the other servers' votes before it casts its own.
 #[derive(Debug)]
 pub(super) struct Listening {
     /// Whether the ensemble is known to have data.
     knows_of_data: bool,
     /// Whether another server has reported a history written by an ensemble.
     has_heard_history: bool,
-    /// The last vote of each connected voter.
+    /// The most recent vote received from each connected voter.
     heard: BTreeMap<ServerId, Vote>,
-    /// When this server stops waiting for the remaining voters and votes. Set once a quorum has answered and reported
-    /// no data.
+    /// The time at which this server casts its vote without waiting any longer for the remaining voters. Set once a
+    /// quorum has answered and reported no data.
     pub(super) vote_at: Option<Instant>,
 }
 
@@ -76,16 +77,16 @@ impl Election {
         self.may_vote(now);
     }
 
-    /// Starts listening if this server is a voter.
+    /// If this server is a voter, starts listening: it collects the other servers' votes before it votes itself.
     fn begin_to_listen(&mut self, knows_of_data: bool) {
         let listening = Listening { knows_of_data, has_heard_history: false, heard: BTreeMap::new(), vote_at: None };
         self.listening = self.is_voter().then_some(listening);
         self.pledge = None;
     }
 
-    /// Call this after a configuration change, with `had_vote` set if this server was a voter before it. Returns
-    /// whether the election must begin again. That is the case if this server cannot prove that its history is
-    /// complete, and has just gained or lost the right to vote.
+    /// Returns whether the election must restart after a configuration change. It must if this server has just gained
+    /// or lost the right to vote, and cannot prove that its history is complete. `had_vote` tells whether this server
+    /// was a voter before the change.
     pub(super) fn vote_may_have_changed(&mut self, had_vote: bool) -> bool {
         let has_changed = self.is_unproven && self.is_voter() != had_vote;
         if has_changed {
@@ -101,7 +102,7 @@ impl Election {
         self.listening.as_ref().is_some_and(|listening| listening.has_heard_history)
     }
 
-    /// The voters that have not answered while this server listens.
+    /// The voters whose answers this server still waits for in its listening phase.
     pub fn waits_for(&self) -> impl Iterator<Item = ServerId> {
         let heard = self.listening.as_ref().map(|listening| &listening.heard);
         let my_id = self.options.my_id;
@@ -109,15 +110,16 @@ impl Election {
         others.filter(move |voter| heard.is_some_and(|heard| !heard.contains_key(voter)))
     }
 
-    /// A voter's notification while this server listens.
+    /// Handles a voter's notification during the listening phase.
     pub(super) fn hear(&mut self, now: Instant, from: ServerId, notification: &Notification) {
         let Some(listening) = &mut self.listening else { return };
         let vote = Vote::of(notification);
-        // Remember this even after the peer disconnects.
+        // Once a peer has reported a history, the flag stays set even if that peer disconnects.
         listening.has_heard_history |= has_history(&vote, self.promised);
         let is_first = listening.heard.insert(from, vote).is_none();
         if is_first && vote.state == ServerState::Looking {
-            // The peer may be listening, too, and needs an answer. Send only one, or the two answer each other forever.
+            // The peer may also be listening, so it needs an answer. Answer only once, or the two servers would answer
+            // each other forever.
             self.send(from);
         }
         if vote.state == ServerState::Looking {

@@ -1,25 +1,25 @@
 //! Simulates elections of 3, 5 and 7 servers with delays, losses and restarts. One seed determines each run.
 //!
-//! The first phase has faults, and the second has none. A notification may be lost or up to half a second late. That
-//! reorders the messages of different peers, but not those of one peer, as with TCP. Links are cut for a while. Servers
-//! crash and restart with their durable state, and the first server may lose its data.
+//! A run has two phases, and only the first has faults. A notification may be lost or up to half a second late. Delays
+//! reorder the messages of different peers, but each peer's messages stay in order, as with TCP. Links are cut for a
+//! while. Servers crash and restart with their durable state, and the first server may lose its data.
 //!
 //! Broadcast is simplified. A leader without a quorum of followers within [`PATIENCE_MS`] returns to looking, and so
 //! does a follower whose leader does not lead. A leader with a quorum establishes a new epoch, and its followers adopt
 //! its history and that epoch. As in ZAB, the leader rejects a follower with a newer history.
 //!
-//! The simulation checks three properties. An established leader has every history that a quorum ever had. In the end,
-//! exactly one server leads and all others follow it. The first leader has the best history among the servers that
-//! voted for it.
+//! The simulation checks three properties. First, an established leader's history is at least as new as any history
+//! that a quorum ever had. Second, the run ends with exactly one leader, which all other servers follow. Third, the
+//! earliest leader has the best history among the servers that voted for it.
 
 use super::*;
 use crate::election::ElectionAction;
 
 const MS: u64 = 1000;
-/// The faults end here.
+/// The simulated time after which no more faults are injected.
 const FAULTS_MS: u64 = 20_000;
-/// The ensemble must have converged by this time. It is generous because a server may wait up to a minute before it
-/// resends its vote.
+/// The ensemble must have converged by this time. The limit is generous because a server may wait up to a minute before
+/// it resends its vote.
 const END_MS: u64 = 150_000;
 const PATIENCE_MS: u64 = 1_500;
 /// More steps than any run takes. This detects a machine whose timer does not advance.
@@ -47,10 +47,11 @@ struct Server {
     id: ServerId,
     election: Election,
     up: bool,
-    /// The durable state: its history and that history's epoch.
+    /// `zxid` and `epoch` are the durable state: the last zxid of the server's history, and the epoch of that history.
     zxid: Zxid,
     epoch: Epoch,
-    /// The current election outcome and its time, and whether the leader is established.
+    /// `outcome` is the result of the current election, with the time when it was decided. `established` is whether the
+    /// leader is established.
     outcome: Option<(Outcome, u64)>,
     established: bool,
     /// `term` counts the elections that this server has finished. `joined` is the value of its leader's `term` when
@@ -80,7 +81,7 @@ struct World {
     last: BTreeMap<(usize, usize), u64>,
     /// The time until which each link is cut.
     cut: BTreeMap<(usize, usize), u64>,
-    /// The newest history that a quorum has had.
+    /// The newest history that a quorum has stored so far. No later leader may have an older one.
     kept: (Epoch, Zxid),
     elections: u64,
     steps: u64,
@@ -236,7 +237,8 @@ impl World {
         }
     }
 
-    /// Runs the simplified broadcast protocol.
+    /// Simulates a simplified ZAB for the servers that have finished an election. Each server either takes up its role
+    /// or starts a new election.
     fn act_on_outcomes(&mut self) {
         let mut followers = BTreeMap::<usize, BTreeSet<ServerId>>::new();
         for place in 0..self.servers.len() {

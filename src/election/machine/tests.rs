@@ -25,7 +25,8 @@ fn options(my_id: i64, membership: Arc<Membership>) -> Options {
     Options { decide_early: false, ..Options::new(ServerId(my_id), membership) }
 }
 
-/// Server `my_id` of three voters, after it began to look with zxid 5 of epoch 1.
+/// The election state of server `my_id`, in an ensemble of three voters and one observer. The server has just started
+/// an election with zxid 5 of epoch 1.
 fn looking(my_id: i64) -> Election {
     started(options(my_id, plain(3, 1)))
 }
@@ -141,8 +142,8 @@ fn a_worse_vote_of_a_later_round_is_answered_only_after_finalize_wait() {
     assert_eq!(sent(&mut election), [(1, Leading, 2, 1), (3, Leading, 2, 1)]);
 }
 
-/// After a reconnect, a peer is sent this server's last message again. That message must be the election's outcome, not
-/// an earlier vote. Otherwise a peer that has lost its data could adopt a candidate that does not lead.
+/// After a reconnect, this server resends its last message to the peer. That message must be the election's outcome,
+/// not an earlier vote. Otherwise a peer that has lost its data could vote for a candidate that is not the leader.
 #[test]
 fn the_outcome_is_sent_to_all_voters() {
     let mut election = started(Options::new(ServerId(3), plain(3, 0)));
@@ -187,7 +188,8 @@ fn finalize_wait_is_skipped_once_every_reachable_voter_has_voted() {
     election.handle(at(10), ServerId(1), &says(Looking, 1, 6, 2));
     assert_eq!(outcome(&mut election), Some((1, Following)), "in the second round");
 
-    // If the candidate itself is unreachable, the full wait applies.
+    // If the candidate itself is unreachable, the election does not end early. It waits the full 200 ms for a better
+    // vote.
     let mut election = early();
     election.handle(at(10), ServerId(3), &says(Looking, 3, 5, 1));
     election.disconnected(at(11), ServerId(3));
@@ -200,7 +202,8 @@ fn a_server_joins_a_later_round_and_reconsiders_its_own_vote() {
     let mut election = started(options(2, plain(5, 0)));
     election.handle(at(1), ServerId(3), &says(Looking, 3, 5, 1));
     sent(&mut election);
-    // Round 7 discards the earlier candidate, server 3. This server beats server 1, so it votes for itself.
+    // Joining round 7 makes this server drop its vote for server 3. It is a better candidate than server 1, so it votes
+    // for itself.
     election.handle(at(2), ServerId(1), &says(Looking, 1, 5, 7));
     assert_eq!(election.round(), 7);
     assert_eq!(sent(&mut election), [1, 3, 4, 5].map(|to| (to, Looking, 2, 7)));
@@ -426,13 +429,13 @@ fn joining_needs_a_quorum_and_the_leaders_own_confirmation() {
     assert_eq!(outcome(&mut election), None);
 }
 
-/// Votes of the same round count together whether their senders still look or not.
+/// Votes of the same round count together, whether their senders are still looking for a leader or have decided.
 #[test]
 fn looking_and_decided_votes_of_the_same_round_count_together() {
     let mut election = started(options(1, plain(5, 0)));
     election.handle(at(1), ServerId(2), &says(Looking, 5, 9, 1));
     election.handle(at(1), ServerId(5), &says(Leading, 5, 9, 1));
-    // This server has adopted candidate 5 from server 2's vote. So 1, 2 and 5 are a quorum, and 5 leads.
+    // This server (1) has adopted server 2's vote for candidate 5. Servers 1, 2 and 5 form a quorum, so server 5 leads.
     assert_eq!(outcome(&mut election), Some((5, Following)));
 }
 
@@ -452,13 +455,13 @@ fn a_latecomer_joins_followers_of_different_rounds_1732_1805_1818() {
     election.handle(at(1), ServerId(2), &says(Following, 3, 5, 6));
     assert_eq!(outcome(&mut election), None);
 
-    // The epoch is ignored in an old server's unversioned notification.
+    // An old server sends notifications without a version. The epoch in such a notification is ignored.
     let old = Notification { version: 0, ..says(Following, 3, 5, 6) };
     election.handle(at(2), ServerId(2), &old);
     assert_eq!(outcome(&mut election), Some((3, Following)));
 }
 
-/// ZOOKEEPER-1732: after the leader is established its servers report its epoch.
+/// ZOOKEEPER-1732: once the leader is established, it and its followers report the leader's epoch in their votes.
 #[test]
 fn the_established_epoch_is_reported_1732() {
     let mut election = looking(3);
@@ -512,8 +515,8 @@ fn a_vote_is_resent_with_exponential_backoff() {
     assert_eq!(election.timer(), Some(at(now + 200)));
 }
 
-/// A server that hears of a leader asks again soon. With the normal backoff, an observer that started looking long
-/// before a leader existed would wait a minute to ask again. A mixed-ensemble test found this.
+/// When a peer reports a leader, the server resends its vote soon. With the normal backoff, an observer that started
+/// looking long before a leader existed would wait a minute before resending. A mixed-ensemble test found this delay.
 #[test]
 fn a_server_resends_its_vote_soon_after_a_peer_reports_a_leader() {
     let mut election = looking(1);
@@ -584,7 +587,7 @@ fn zk3829_zk2212_a_newer_configuration_is_adopted_only_while_looking_and_only_wi
     election.handle(at(2), ServerId(5), &says(Looking, 5, 9, 2));
     assert_eq!(election.vote().leader, ServerId(5));
 
-    // The same members under a newer version: no new round, and the vote counts.
+    // If a vote carries a newer configuration with the same members, no new round starts, and the vote counts.
     let mut election = with_reconfig();
     let same = Membership { version: 9, ..(*plain(3, 1)).clone() };
     election.handle(at(1), ServerId(3), &newer(&same.to_text()));
@@ -773,8 +776,8 @@ fn a_joining_server_adopts_the_first_candidate_even_of_an_earlier_round() {
     assert_eq!(sent(&mut election), [(1, Looking, 1, 2)]);
 }
 
-/// The leader proposed the reconfiguration that adds this server, and failed before logging the record itself. This
-/// server has logged the record, so its history is the longest.
+/// The leader proposed the reconfiguration that adds this server, but failed before writing it to the leader's own log.
+/// This server has logged the reconfiguration, so it has the longest history.
 #[test]
 fn a_joining_server_is_a_candidate_only_if_its_history_is_longer() {
     let mut election = growing(2);
@@ -790,8 +793,9 @@ fn a_joining_server_is_a_candidate_only_if_its_history_is_longer() {
     assert_eq!(outcome(&mut election), Some((2, Leading)));
 }
 
-/// A voter that does not know the proposed configuration ignores candidates that are voters only in that configuration.
-/// Such a candidate may never get a quorum, so a server that supports it starts a new round after a timeout.
+/// A candidate may be a voter only in the proposed configuration. Voters that do not know this configuration ignore the
+/// candidate, so it may never get a quorum. A server that supports the candidate therefore starts a new round after a
+/// timeout.
 #[test]
 fn a_candidate_of_the_proposed_configuration_is_given_up_without_a_quorum() {
     let mut election = looking(1);
@@ -802,14 +806,15 @@ fn a_candidate_of_the_proposed_configuration_is_given_up_without_a_quorum() {
     assert_eq!((election.vote().leader, election.round()), (ServerId(1), 3));
 }
 
-/// A server without data that begins to look.
+/// The election state of a server that has no data and has just started. It listens to its peers before it votes.
 fn empty(my_id: i64, voters: i64, knows_of_data: bool) -> Election {
     let mut election = Election::new(options(my_id, plain(voters, 0)));
     election.listen(at(0), Zxid::ZERO, [Epoch(0); 2], knows_of_data);
     election
 }
 
-/// The vote of a server without data, or of one that listens.
+/// The vote of a server without data. If `is_listening` is true, the server is still collecting the others' votes, and
+/// its own vote must not count.
 fn says_empty(leader: i64, is_listening: bool) -> Notification {
     let (zxid, election_epoch) = if is_listening { (LOST, 0) } else { (Zxid::ZERO, 1) };
     Notification { zxid, election_epoch, peer_epoch: 0, ..says(Looking, leader, 0, 1) }
@@ -926,7 +931,8 @@ fn an_empty_single_voter_elects_itself() {
     assert_eq!(outcome(&mut election), Some((1, Leading)));
 }
 
-/// The server lost its disk, including its dynamic configuration file. Its zoo.cfg dates from before it became a voter.
+/// The server lost its disk, including its dynamic configuration file. Its zoo.cfg was written before the server became
+/// a voter.
 #[test]
 fn a_wiped_server_that_becomes_a_voter_waits_for_all_voters() {
     let newer =
@@ -952,8 +958,8 @@ fn a_wiped_server_that_becomes_a_voter_waits_for_all_voters() {
     }
 }
 
-/// Only the proposed configuration makes this observer a voter. A newer configuration with the old members then replaces
-/// that proposal.
+/// Server 4 is an observer, and a proposed configuration makes it a voter. A newer configuration replaces that proposal
+/// and makes server 4 an observer again.
 #[test]
 fn a_listening_server_starts_a_new_round_when_it_loses_its_proposed_vote() {
     let mut election = Election::new(Options { reconfig_enabled: true, ..options(4, plain(3, 1)) });

@@ -32,7 +32,8 @@ use crate::admin::command::{self, Command};
 /// The allowed HTTP methods, as Apache's Jetty server lists them. The list names TRACE although TRACE is forbidden.
 const METHODS: &str = "GET, HEAD, POST, TRACE, OPTIONS";
 
-/// The command name in `path`, which is empty for the index. Returns `None` if the path is not below `base`.
+/// Extracts the command name from `path`. The name is empty for the index page. Returns `None` if the path is not below
+/// `base`.
 pub(super) fn name_in<'a>(path: &'a str, base: &str) -> Option<&'a str> {
     let rest = path.strip_prefix(base)?;
     rest.strip_prefix('/').or_else(|| rest.is_empty().then_some(rest))
@@ -61,7 +62,8 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, name: &str, req
 async fn run(context: &Arc<Context>, peer: &Peer, command: Command, request: Request) -> reply::Result {
     if matches!(command, Command::Snapshot | Command::Restore) {
         let has_credentials = request.headers().contains_key(AUTHORIZATION);
-        // Apache sends "not serving" with status 200. Send 503, or a backup script would save the error as a snapshot.
+        // Apache sends "not serving" with status 200. Send 503 instead. Otherwise a backup script would save the error
+        // as a snapshot.
         let adjust = |refusal| match refusal {
             Refusal::NotServing if has_credentials => Refusal::CannotTransfer,
             refusal => refusal,

@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use crate::admin::Status;
 use crate::admin::status::ObserverStatus;
 
-/// The observers at the time of the last reset.
+/// The status of each observer when the statistics were last reset.
 #[derive(Default)]
 pub(super) struct Baseline(Mutex<Vec<ObserverStatus>>);
 

@@ -1,4 +1,5 @@
-//! Admits one run of a command at a time, and at most one per `admin.rateLimiterIntervalInMS`.
+//! Rate limit for admin commands. A command cannot run twice concurrently, and runs at most once per
+//! `admin.rateLimiterIntervalInMS`.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -20,7 +21,7 @@ pub(super) struct Permit {
     _running: Arc<()>,
 }
 
-/// A run was not admitted.
+/// The rate limit rejected the command, because its previous run is still in progress or started too recently.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct TooSoon {
     retry_after_seconds: u64,

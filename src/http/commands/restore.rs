@@ -81,7 +81,7 @@ async fn forward(mut body: Incoming, sender: mpsc::Sender<Option<Bytes>>, idle_t
     }
 }
 
-/// The worker's end of the request body.
+/// Lets the worker thread read the request body, which arrives in chunks over a channel.
 struct Upload {
     pieces: mpsc::Receiver<Option<Bytes>>,
     piece: Bytes,

@@ -51,7 +51,8 @@ pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request, a
     let (zxid, folder) = (backup.zxid(), options.backup_folder.clone());
     let prepare = move || -> io::Result<_> {
         let prepared = if is_streaming {
-            // The response header needs the size, so encode the tree once to measure it, and again to send it.
+            // The response header needs the size. So the tree is encoded twice: here to measure it, and later to send
+            // it.
             backup.size().map(|size| (size, Some((backup, permit))))
         } else {
             backup.save(&folder).map(|size| (size, None))

@@ -6,12 +6,12 @@ use super::observers::Baseline;
 use super::rate_limit::RateLimit;
 use crate::http::restorer::Restorer;
 
-/// See the module documentation.
+/// The state that the admin commands keep between requests.
 #[derive(Default)]
 pub(in crate::http) struct State {
     pub(super) observers: Baseline,
     pub(super) snapshots: RateLimit,
     pub(super) restores: RateLimit,
-    /// Set once the server has started.
+    /// Executes the `restore` command. It is set once the server has started.
     pub(in crate::http) restorer: OnceLock<Arc<dyn Restorer>>,
 }

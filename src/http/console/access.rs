@@ -1,4 +1,4 @@
-//! Decides whether a browser may use the tree, and with which identities.
+//! Decides whether a web browser may access znodes through the console, and with which identities.
 //!
 //! The console must not bypass the rules of the client ports. It therefore treats a browser like a ZooKeeper client
 //! with the same address, the same use of TLS and the same certificate. The browser gets access only if that client

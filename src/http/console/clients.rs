@@ -37,7 +37,7 @@ pub(super) const TREE_ONLY: Word = Word::Gtmk;
 /// or a connection that has no session yet.
 struct Row {
     session: SessionId,
-    /// `None` for a session that is not connected to this server.
+    /// The session's connection, or `None` if the session is not connected to this server.
     connection: Option<ConnectionStatus>,
     watches: u32,
     ephemerals: usize,
@@ -102,7 +102,8 @@ fn watch_page(paging: &Paging, paths: BTreeMap<&str, WatchCounts>, is_partial: b
     page
 }
 
-/// Waits for earlier surveys, runs this one, and renders the result on a worker thread.
+/// Runs a survey, which collects a listing from the shards, and renders the result on a worker thread. Only one survey
+/// runs at a time, so this waits for earlier ones.
 async fn survey(
     context: &Context,
     survey: Survey,

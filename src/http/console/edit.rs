@@ -31,7 +31,7 @@ use crate::wire::jute::{Reader, put_frame};
 use crate::wire::op::OpCode;
 use crate::wire::request::{CreateRequest, PathVersionRequest, SetAclRequest, SetDataRequest};
 
-/// How long an edit may take. It is also the timeout that its session asks for.
+/// How long an edit may take. The session that is opened for the edit also requests this as its timeout.
 const EDIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Maximum number of entries in an ACL.

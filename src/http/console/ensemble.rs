@@ -34,15 +34,15 @@ pub(super) struct MemberState {
     pub(super) host: String,
     pub(super) is_self: bool,
     pub(super) is_voter: bool,
-    /// Whether its process is known to run.
+    /// Whether the member's process is known to be running.
     pub(super) is_running: bool,
     /// The member's own report. If it sent none, only the role is filled in.
     pub(super) report: Report,
-    /// A lower bound on its lag behind the leader, in transactions.
+    /// A lower bound on how many transactions this member lags behind the leader.
     pub(super) lag: Option<u64>,
-    /// How the console knows the role, as a sentence.
+    /// A sentence for the viewer that says how the console learned this member's role.
     pub(super) source: String,
-    /// The address of its own console.
+    /// The address of this member's web console.
     pub(super) console: Option<String>,
 }
 

@@ -1,8 +1,8 @@
 //! This server's metrics and events of the last hour, kept in bounded memory.
 //!
-//! The history consists of points, which the page plots in its charts. The server's histograms are cumulative, so each
-//! point holds the difference between two samples. Its percentiles then describe only the interval between these
-//! samples. Points are stored as JSON, because only the page reads them.
+//! The history consists of points, which the console's web page plots in its charts. The server's histograms are
+//! cumulative, so each point holds the difference between two samples. A point's percentiles therefore describe only
+//! the interval between these samples. Points are stored as JSON, because only the web page reads them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,13 +17,13 @@ use crate::server::Reading;
 use crate::server::inspector::Unavailable;
 use crate::time::{Instant, WallTime};
 
-/// Maximum number of events. The oldest is dropped.
+/// Maximum number of events kept. Beyond it, the oldest event is dropped.
 const EVENTS_MAX: usize = 32;
 
-/// Slow syncs within this time are listed as one event.
+/// Slow disk syncs that occur within this many milliseconds are listed as one event.
 const SLOW_SYNCS_TOGETHER_MS: i64 = 60_000;
 
-/// This server at one moment.
+/// The measurements of this server at one point in time.
 pub(super) struct Sample {
     pub(super) at: Instant,
     pub(super) wall: WallTime,
@@ -40,7 +40,7 @@ pub(super) enum Range {
     /// Five minutes, with one point per five seconds. The server takes a sample that often even while no page is open,
     /// so this range always has the same resolution.
     Minutes,
-    /// One hour, with one point for about ten seconds.
+    /// One hour, with one data point about every ten seconds.
     Hour,
 }
 
@@ -73,12 +73,12 @@ struct Track {
 }
 
 enum Event {
-    /// The server took a role.
+    /// The server's role changed. The string describes the new role.
     Role(String),
     SlowSyncs(u64),
 }
 
-/// See the module documentation.
+/// This server's metrics and events of the last hour.
 #[derive(Default)]
 pub(super) struct History {
     latest: Option<Arc<Sample>>,
@@ -86,7 +86,7 @@ pub(super) struct History {
     failure: Option<Unavailable>,
     tracks: [Track; 3],
     events: VecDeque<(WallTime, Event)>,
-    /// When a slow sync was last counted.
+    /// The time of the last sample that showed a new slow sync.
     pub(super) slow_sync_at: Option<Instant>,
 }
 

@@ -37,12 +37,13 @@ struct Login {
     used: Instant,
 }
 
-/// See the module documentation.
+/// The active logins, and the state of the rate limit on login attempts.
 pub(super) struct Logins {
     open: Vec<Login>,
-    /// For each rate limit bucket, the time from which its addresses may again make a full burst of login attempts.
+    /// For each rate limit bucket, the time at which it has fully recovered. From then on, its addresses may again make
+    /// `ATTEMPT_BURST` login attempts in a row.
     recovered: [Instant; BUCKETS],
-    /// A random input to the hash of addresses. It keeps an attacker from picking an address that shares a victim's
+    /// A random salt for hashing client addresses. It keeps an attacker from picking an address that shares a victim's
     /// bucket.
     salt: [u8; 16],
 }
@@ -59,7 +60,8 @@ impl Logins {
         let hash = Sha256::new().chain_update(self.salt);
         let hash = match address {
             IpAddr::V4(address) => hash.chain_update(address.octets()),
-            // Count a whole /64 as one address, because one IPv6 host can usually use all of it.
+            // Count a whole /64 network as one address, because one IPv6 host can usually use any address in that
+            // network.
             IpAddr::V6(address) => hash.chain_update(&address.octets()[..8]),
         };
         let recovered = &mut self.recovered[usize::from(hash.finalize()[0]) % BUCKETS];

@@ -1,7 +1,7 @@
 //! The web console: one self-contained page at `/`, and its JSON API below `/console/api/`.
 //!
-//! The status views show what the admin commands also show, so they need no login. The tree browser shows znodes, so it
-//! treats its user as a ZooKeeper client at the browser's address.
+//! The status views need no login, because the admin commands show the same information. The tree browser shows znodes,
+//! so it treats its user as a ZooKeeper client that connects from the web browser's address.
 //!
 //! | file | purpose |
 //! |---|---|

@@ -11,11 +11,12 @@ use crate::tls::Acceptor;
 /// The console's own settings, and the client ports' access rules, which the console also applies to its users.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// `admin.console.*`.
+    /// The console's own settings, from the keys `admin.console.*`.
     pub policy: Policy,
     /// Authentication and access control.
     pub auth: auth::Options,
-    /// A user needs an identity of one of these schemes (`enforce.auth.schemes`). Empty: not enforced.
+    /// A user must be authenticated with one of these schemes (`enforce.auth.schemes`). If the set is empty, no scheme
+    /// is required.
     pub enforced_schemes: BTreeSet<String>,
     /// The users of SASL DIGEST-MD5, if it is configured.
     pub sasl_users: Option<Users>,
@@ -35,7 +36,8 @@ pub struct Policy {
     /// Additional host names, in lower case, that a browser may use to reach the tree browser. A leading `*` matches
     /// any prefix, as in `*.example.com`.
     pub hosts: Vec<String>,
-    /// Where to ask members for their status, instead of the addresses that the console would choose.
+    /// For each listed member, the address at which the console asks for its status. It overrides the address that the
+    /// console would choose.
     pub members: BTreeMap<ServerId, Endpoint>,
 }
 

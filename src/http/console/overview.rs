@@ -83,7 +83,8 @@ fn server(reading: &Reading) -> Value {
     })
 }
 
-/// Starts the probes that are due, and combines their results.
+/// Returns the state of each member. It starts the probes (status requests to other members) that are due, and combines
+/// their results.
 async fn members(
     context: &Context,
     sample: &Sample,

@@ -47,7 +47,7 @@ static POLICY: LazyLock<String> = LazyLock::new(|| {
     )
 });
 
-/// `GET /`.
+/// Answers `GET /` with the console's HTML page.
 pub(super) fn page() -> Response {
     whole(StatusCode::OK, "text/html; charset=utf-8", PAGE.as_bytes())
 }

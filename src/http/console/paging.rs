@@ -53,7 +53,7 @@ impl Paging {
     }
 }
 
-/// A path or name for a list, which ends with an ellipsis if it is cut.
+/// Shortens a path or name for display in a list. A truncated result ends with an ellipsis.
 pub(super) fn shortened(path: &str) -> String {
     let end = path.floor_char_boundary(PATH_BYTES_MAX);
     if end == path.len() { path.to_owned() } else { format!("{}…", &path[..end]) }

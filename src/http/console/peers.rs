@@ -1,4 +1,4 @@
-//! Decides where and when to ask the other members for their status.
+//! Decides when and at which addresses to ask the other members for their status.
 //!
 //! Members are probed only while a page is open, and only at addresses from the configuration.
 
@@ -34,7 +34,7 @@ pub(super) struct OwnPorts {
     pub(super) admin: Option<u16>,
 }
 
-/// Where to ask one member.
+/// The addresses at which the console queries one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Target {
     pub(super) admin: Option<HostPort>,
@@ -79,9 +79,9 @@ pub(super) enum Finding {
     /// The probe failed at this address. Either the member's client port accepted a connection but did not respond, or
     /// the connection to its election port failed.
     Missed(Miss, HostPort),
-    /// Its election port accepted a connection at this time.
+    /// The member's election port accepted a connection at this time.
     Listens(Instant),
-    /// The probe found no evidence.
+    /// The probe could not tell whether the member is running.
     Nothing,
 }
 
@@ -101,12 +101,12 @@ struct Slot {
     last: Option<(Instant, Probed)>,
 }
 
-/// The probes of all other members. Cheap to clone.
+/// The state of the status queries (probes) to all other members. Cheap to clone.
 #[derive(Clone, Default)]
 pub(super) struct Peers(Arc<Mutex<BTreeMap<ServerId, Slot>>>);
 
 impl Peers {
-    /// The recent results.
+    /// The last probe result of each peer, unless it is older than `RESULT_AGE_MAX`.
     pub(super) fn results(&self) -> BTreeMap<ServerId, Probed> {
         let now = clock::now();
         let recent = |(id, slot): (&ServerId, &Slot)| {

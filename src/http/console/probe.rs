@@ -17,7 +17,7 @@ use crate::rt::{limits, resolver};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Longer responses are cut. The report of a leader with 255 learners has 12 KiB.
+/// Longer responses are truncated. For comparison, the report of a leader with 255 learners is 12 KiB long.
 const RESPONSE_BYTES_MAX: u64 = 32 << 10;
 
 /// Why a member gave no report.
@@ -33,7 +33,7 @@ pub(super) enum Miss {
     Unintelligible,
 }
 
-/// Asks for the member's report.
+/// Requests a status report from the member at `endpoint`.
 pub(super) async fn ask(endpoint: &Endpoint) -> Result<Report, Miss> {
     let report = match endpoint {
         Endpoint::Client(address) => Report::from_srvr(&exchange(address, "srvr").await?),
@@ -71,8 +71,8 @@ async fn exchange(address: &HostPort, request: &str) -> Result<String, Miss> {
 }
 
 /// Resolves a host name on a new thread. If the lookup used one of the runtime's few workers, a dead name server would
-/// block the health checks. The lookup deliberately has no timeout. Each member has only one probe running at a time,
-/// and that probe waits for its lookup, so lookup threads cannot pile up.
+/// block the health checks. The lookup deliberately has no timeout: its probe must wait for it. Each member has only
+/// one probe at a time, so this keeps lookup threads from piling up.
 async fn resolve(address: &HostPort) -> io::Result<Vec<SocketAddr>> {
     if let Ok(ip) = address.host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, address.port)]);

@@ -9,7 +9,7 @@ use crate::wire::error_code::ErrorCode;
 
 pub(super) type Reply = Result<Response, Failure>;
 
-/// An error, with a constant code for the page and a sentence for its user.
+/// An error response. It has a constant code for the web page to evaluate, and a message to show to the user.
 #[derive(Debug)]
 pub(super) struct Failure {
     status: StatusCode,

@@ -1,6 +1,7 @@
-//! What a member says about itself: in the JSON of `/console/api/member`, or in the output of `srvr`.
+//! A member's report of its own status. It is parsed from the JSON of `/console/api/member` or from the output of
+//! `srvr`.
 //!
-//! Both come from another machine, so every field is optional or bounded.
+//! Both formats are input from another machine and cannot be trusted. So every field is optional or bounded.
 
 use serde_json::{Value, json};
 
@@ -90,7 +91,8 @@ impl Space {
 pub(super) struct Learner {
     pub(super) id: ServerId,
     pub(super) role: Role,
-    /// Proposals that it has not acknowledged. `None` for an observer, which acknowledges nothing.
+    /// The number of proposals that the learner has not acknowledged. `None` for an observer, which acknowledges
+    /// nothing.
     pub(super) lag: Option<u64>,
 }
 
@@ -111,7 +113,7 @@ pub(super) struct Report {
     pub(super) is_disk_slow: bool,
     /// The member's other problems, each worded as a clause that can be inserted into a sentence.
     pub(super) warnings: Vec<String>,
-    /// Set by a leader.
+    /// The leader's learners. Only a leader's report has this list.
     pub(super) learners: Option<Vec<Learner>>,
 }
 

@@ -8,7 +8,7 @@ use super::history::History;
 use super::logins::Logins;
 use super::peers::Peers;
 
-/// See the module documentation.
+/// The state that the web console's request handlers share.
 #[derive(Default)]
 pub(in crate::http) struct Console {
     pub(super) history: Mutex<History>,
@@ -20,7 +20,7 @@ pub(in crate::http) struct Console {
     pub(super) logins: Mutex<Logins>,
     /// Makes the queries for sessions and watches run one at a time, which bounds their memory and their cost.
     pub(super) surveys: Arc<Queue<()>>,
-    /// Edits run one at a time, which bounds their memory and their sessions.
+    /// Makes edits run one at a time, which bounds their memory use and the number of sessions that they open.
     pub(super) edits: Arc<Queue<()>>,
 }
 

@@ -1,5 +1,5 @@
-//! Tests of the logic that `tests/admin/console.py` cannot exercise, because it would need other machines, hours of run
-//! time or many addresses.
+//! Tests of the logic that `tests/admin/console.py` cannot exercise without other machines, hours of run time or many
+//! addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

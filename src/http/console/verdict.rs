@@ -21,7 +21,7 @@ pub(super) enum Level {
     Critical,
 }
 
-/// See the module documentation.
+/// A summary of the ensemble's health, with advice for each problem.
 #[derive(Debug)]
 pub(super) struct Verdict {
     pub(super) level: Level,

@@ -24,8 +24,8 @@ pub const NONCE_BYTES: usize = 32;
 /// The protocol's name in a digest-uri.
 const SERVICE: &str = "zookeeper";
 
-/// The host name in a digest-uri, and the realm (`ZooKeeperSaslServer`). It is constant because clients reach a server
-/// under many names.
+/// Used both as the realm and as the host name in a digest-uri, as in Apache's `ZooKeeperSaslServer`. The real host
+/// name is not used, because clients reach a server under many names.
 const HOST: &str = "zk-sasl-md5";
 
 /// The only valid nonce count, because a client authenticates only once.

@@ -1,13 +1,13 @@
 //! Validation of ACL ids for the `sasl` and `x509` schemes: Kerberos principals (`KerberosName`) and distinguished
 //! names (the constructor of Java's `X500Principal`).
 
-/// Whether `id` is a principal, or any name without an at sign.
+/// Whether `id` is a valid SASL id: a Kerberos principal (`name[/host]@realm`), or any name without `@`.
 pub(super) fn is_principal(id: &str) -> bool {
     let Some((name, realm)) = id.split_once('@') else { return true };
     !realm.contains(['/', '@']) && name.split('/').count() <= 2
 }
 
-/// Keywords of Java's `AVAKeyword`, upper case.
+/// The attribute keywords that a distinguished name may use, in upper case (Java's `AVAKeyword`).
 const KEYWORDS: &[&str] = &[
     "C",
     "CN",
@@ -111,7 +111,7 @@ mod tests {
         }
     }
 
-    /// The expected results come from the JDK 17 class.
+    /// The expected results come from the `X500Principal` class of JDK 17.
     #[test]
     fn x500_principal() {
         let good = [

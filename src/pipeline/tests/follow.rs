@@ -1,4 +1,5 @@
-//! For any requests, a follower that applies the leader's records has the same state, watch events and responses.
+//! Tests that a follower that applies the leader's records gets the same state, watch events and responses as the
+//! leader, whatever the requests are.
 
 use super::random::{Dice, assert_same_tree};
 use super::*;
@@ -66,7 +67,8 @@ impl Servers {
     fn new(options: &Options) -> Self {
         let mut bench = Bench::with(options.clone());
         bench.authenticate("bob:secret");
-        // Make the bench an ensemble member, so that it logs a create2 in a multi as create, as the leader does.
+        // Inside a multi, an ensemble member logs `create2` as `create`. Make `bench` a member, so that it logs the
+        // same records as `leader`.
         bench.pipeline.ensemble = member();
         let (mut of_bench, mut leader, mut of_leader) = (follower(options), follower(options), follower(options));
         for pipeline in [&mut of_bench, &mut leader, &mut of_leader] {
@@ -94,8 +96,8 @@ impl Servers {
         created.session
     }
 
-    /// Sends one request of the bench's session to the bench and to the leader. Applies their records to the followers,
-    /// and compares all results.
+    /// Sends the same request to both servers, `bench` and `leader`. Applies each server's record to its follower, and
+    /// compares all results.
     fn send(&mut self, op: OpCode, body: &[u8], counts: &mut Counts) {
         let session = self.bench.session;
         let bound_of_bench;
@@ -183,7 +185,8 @@ fn assert_bound_is_tight(op: OpCode, record: &[u8], bound: usize) {
         Ok(Txn::Multi(subs)) => subs.len(),
         Ok(_) => 1,
     };
-    // The bound may also count a sequence number, a TTL, identities or a duplicate ACL entry that the record lacks.
+    // The bound need not be exact. It may allow for a sequence number, a TTL, identities or a duplicate ACL entry that
+    // the record does not contain.
     let slack = bound - record.len();
     assert!(ops == 0 || slack <= 4 + 80 * ops, "{op}: the bound is {slack} bytes too large");
 }
@@ -195,7 +198,8 @@ fn run(seed: u64, steps: usize, counts: &mut Counts) {
     let mut open = vec![(servers.bench.session, ONE)];
     let mut next_owner = 2;
     for _ in 0..steps {
-        // Copy the leader's zxid to the bench, because the leader logs some requests that the bench does not log.
+        // The leader logs some requests that the reference server (`bench`) does not log. Copy its zxid to keep the two
+        // in step.
         servers.bench.pipeline.zxid = servers.leader.zxid();
         if open.len() < 3 || dice.roll(100) == 0 {
             let owner = Owner(next_owner);
@@ -390,7 +394,7 @@ fn learners_report_touched_sessions_and_never_expire_them() {
     assert_eq!(pipeline.take_touched(), [(bench.session, 6000)], "reported once, with the latest timeout");
     assert_eq!(pipeline.sessions().next_expiry(), None);
     assert_eq!(pipeline.sessions_mut().expire(Instant(u64::MAX / 2)), []);
-    // The report omits a session that was touched and then closed.
+    // `take_touched` omits a session that was touched and then closed.
     assert_eq!(pipeline.touch(bench.session, ONE, Instant(8)), Err(SessionError::Moved));
     assert_eq!(pipeline.touch(bench.session, TWO, Instant(8)), Ok(()));
     let log = bench.send_bytes(OpCode::CLOSE_SESSION, &[]).log;

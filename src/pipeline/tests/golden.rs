@@ -48,7 +48,8 @@ fn sorted(record: &[u8]) -> Vec<u8> {
 #[test]
 fn records_and_responses_match_those_of_apache() {
     let mut leader = pipeline();
-    // Use ensemble mode, which logs a create2 in a multi as create, like the recorded Apache 3.8.0 (ZOOKEEPER-4026).
+    // The recording comes from Apache 3.8.0, which logs a create2 in a multi as create (ZOOKEEPER-4026). Use ensemble
+    // mode, which does the same.
     leader.ensemble = Some(MemberOptions::default());
     let mut follower = pipeline();
     follower.join(MemberOptions::default());
@@ -104,7 +105,7 @@ fn records_and_responses_match_those_of_apache() {
         }
         *seen.entry((header.op, request.op)).or_insert(0) += 1;
 
-        // A follower applies the record of Apache's leader, and builds the reply from it.
+        // A follower applies the record that Apache's leader created, and builds the reply from that record.
         let followed = follower.follow(Instant(0), &step.record, &mut changes).expect("the record applies");
         assert!(followed.digest_ok, "digest mismatch after {}", header.zxid);
         if !step.answer.is_empty() {
@@ -120,7 +121,8 @@ fn records_and_responses_match_those_of_apache() {
     assert_every_write_is_covered(&seen);
 }
 
-/// `seen` has the operation of each transaction, paired with the operation of the request that caused it.
+/// Asserts that the test has covered each kind of write. Each key of `seen` is a pair: the operation of a transaction,
+/// and the operation of the request that caused it.
 fn assert_every_write_is_covered(seen: &BTreeMap<(OpCode, OpCode), u32>) {
     for op in [
         OpCode::CREATE,

@@ -114,7 +114,7 @@ fn learners_choose_the_ids_of_their_sessions() {
     let (done, log) = forward(&mut bench, chosen, 2, OpCode::CREATE, &body);
     assert_eq!(done.err, ErrorCode::SESSION_MOVED);
     assert_eq!(TxnRecord::decode(&log).expect("a record").txn, Txn::Error { err: ErrorCode::SESSION_MOVED });
-    // A close is accepted from any link, and deletes the ephemeral.
+    // closeSession is accepted from any link, even if the session has moved. It deletes the session's ephemeral znode.
     let (done, log) = forward(&mut bench, chosen, 3, OpCode::CLOSE_SESSION, &[]);
     assert!(done.logged && !done.close);
     assert_eq!(done.ended, Some(Owner::learner(4)));
@@ -334,8 +334,8 @@ fn a_leader_that_steps_down_keeps_logged_transactions() {
     assert_eq!((bench.pipeline.zxid(), sessions_of(&bench.pipeline)), (last, vec![(other, 10_000)]));
     assert_eq!(bench.pipeline.sessions().owner(other), None);
     assert_eq!(bench.pipeline.sessions().timeout_ms(session), None);
-    // If a leader steps down without a transaction in its epoch, its zxid returns to that of the last transaction. The
-    // zxid must not stay in the unused epoch, because the next leader's zxid may be from an older epoch.
+    // If a leader steps down before it has created any transaction, its zxid goes back to that of the last transaction.
+    // The zxid must not stay in the unused epoch, because the next leader's zxid may be from an older epoch.
     bench.pipeline.begin_epoch(Epoch(9), MONO);
     bench.pipeline.step_down(MONO);
     assert_eq!(bench.pipeline.zxid(), last);
@@ -388,7 +388,7 @@ fn init_config_in_zk_database() {
     assert_eq!((bench.pipeline.view().digest(), bench.pipeline.view().zxid()), (digest, zxid));
     assert_eq!(changes.iter().map(|change| &*change.path).collect::<Vec<_>>(), [config]);
     assert_eq!(bench.create("/b", 0).err(), ErrorCode::OK);
-    // Trees from earlier releases lack the configuration znode. If the znode is missing, `set_config` creates it.
+    // Delete the configuration znode to imitate a tree from an earlier release. `set_config` must then create it.
     let header = TxnHeader { session: SessionId(1), cxid: 0, zxid, time: NOW, op: OpCode::DELETE };
     bench.pipeline.tree.apply(&header, &Txn::Delete { path: config.into() }, &mut changes);
     assert!(!bench.exists(config));

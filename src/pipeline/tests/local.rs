@@ -1,5 +1,5 @@
-//! Local sessions, a learner's clients, and read-only servers: `UpgradeableSessionTracker`, `QuorumZooKeeperServer`,
-//! `ReadOnlyRequestProcessor`.
+//! Tests of local sessions, of clients connected to a learner, and of read-only servers. The corresponding Apache
+//! classes are `UpgradeableSessionTracker`, `QuorumZooKeeperServer` and `ReadOnlyRequestProcessor`.
 
 use super::*;
 use crate::session::password;
@@ -8,7 +8,7 @@ const MONO: Instant = Instant(0);
 const LEARNERS: MemberOptions =
     MemberOptions { server_id: ServerId(1), local_sessions: true, local_sessions_upgrading: true };
 
-/// A server with local sessions, and a client that has one.
+/// Creates a server with local sessions enabled, and opens a local session on it.
 fn local(ensemble: MemberOptions, leads: bool) -> Bench {
     let mut bench = Bench::new();
     bench.pipeline.join(ensemble);
@@ -104,7 +104,8 @@ fn a_rolled_back_upgrade_leaves_the_session_local() {
     bench.pipeline.upgrade(NOW, MONO, session, &mut sink);
     bench.pipeline.rewind(&version, MONO);
     assert!(bench.pipeline.is_local(session) && !bench.pipeline.sessions().is_live(session));
-    // The upgrade was rolled back here, but the next leader had received its transaction and commits it.
+    // This server rolled back the session upgrade. However, the next leader had received the upgrade transaction and
+    // now commits it.
     bench.pipeline.follow(MONO, &log, &mut changes).expect("the record applies");
     assert!(!bench.pipeline.is_local(session));
     assert_eq!(bench.pipeline.sessions().owner(session), Some(ONE));
@@ -149,7 +150,7 @@ fn ephemeral_on_local_session() {
     let forwarded = Request { op: OpCode::CREATE, body: &plain, ..forwarded };
     let mut sink = Sink { log: &mut log, reply: &mut Vec::new(), changes: &mut changes };
     assert_eq!(bench.pipeline.process_forwarded(NOW, MONO, &forwarded, &mut sink).err, ErrorCode::OK);
-    // If the leader does not know a session although the id is from its own range, it reports the session as expired.
+    // The leader reports an unknown session as expired if the session id is in the leader's own id range.
     let own = Request { session: SessionId(bench.session.0 + 99), ..forwarded };
     assert_eq!(bench.pipeline.process_forwarded(NOW, MONO, &own, &mut sink).err, ErrorCode::SESSION_EXPIRED);
 }

@@ -93,7 +93,7 @@ fn a_failed_multi_leaves_no_trace() {
     let view = bench.pipeline.view();
     assert_eq!((view.digest(), view.znode("/").expect("the root").stat()), (digest, stat));
     assert!(!bench.exists("/b"));
-    // ZOOKEEPER-1624: a failed multi uses up no sequence number.
+    // ZOOKEEPER-1624: a failed multi does not consume a sequence number.
     assert_eq!(bench.create("/q-", 2).path(), "/q-0000000001");
     let record = outcome.record();
     let Txn::Multi(subs) = &record.txn else { panic!("{:?}", record.txn) };

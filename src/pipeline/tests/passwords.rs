@@ -9,7 +9,7 @@ const MONO: Instant = Instant(0);
 const LINK: Owner = Owner::learner(3);
 const SECRET: Secret = [5; 16];
 
-/// A bench whose first session was created before keys were enabled.
+/// Creates a test bench with session keys enabled. Its first session was created before they were enabled.
 fn keyed() -> Bench {
     let mut bench = Bench::new();
     bench.pipeline.use_session_keys(SECRET);
@@ -115,7 +115,8 @@ fn members_use_the_leaders_key_and_withdraw_it_together() {
         assert!(bench.pipeline.is_password_of(session, &told));
     }
 
-    // A key that is activated later protects only new sessions. The old session still accepts both passwords.
+    // A key that is activated later protects only new sessions. The old session still accepts both its original
+    // password and the one that Apache would compute.
     logged(&mut leader, |pipeline, sink| pipeline.bring_key_into_use(NOW, sink));
     assert!(
         leader.pipeline.is_password_of(session, &told) && leader.pipeline.is_password_of(session, &apaches(session))

@@ -149,7 +149,7 @@ impl Dice {
     }
 }
 
-/// Replays a record into a tree and a table of sessions, and compares the digest that it carries.
+/// Replays a record into a tree and a table of sessions, and compares the record's digest with the tree's.
 fn replay_record(tree: &mut Tree, sessions: &mut BTreeMap<SessionId, i32>, bytes: &[u8], last: Zxid) -> Zxid {
     let record = TxnRecord::decode(bytes).expect("a record that decodes");
     assert_eq!(record.header.zxid.0, last.0 + 1, "zxids are contiguous");

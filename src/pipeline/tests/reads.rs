@@ -18,7 +18,7 @@ fn bench_with(paths: &[&str]) -> Bench {
     bench
 }
 
-/// The events that these changes send to one watcher.
+/// Fires the watches for the changes in `outcome`, and returns the events that the test's only watcher receives.
 fn heard(bench: &mut Bench, outcome: &Outcome) -> Vec<(EventType, String)> {
     let mut heard = Vec::new();
     for change in &outcome.changes {
@@ -367,7 +367,8 @@ fn a_request_whose_long_watch_is_refused_fails() {
     let add = bench.send(OpCode::ADD_WATCH, |out| PathKindRequest { path: long(19).into(), kind: 1 }.encode(out));
     assert_eq!(add.err(), ErrorCode::BAD_ARGUMENTS);
 
-    // After a reconnect, rejected one-shot watches fire. The client then repeats its reads and receives the error.
+    // After a reconnect, one-shot watches on paths that are too long are not restored, but fire at once. The client
+    // then repeats its reads and receives the error.
     let seen = bench.pipeline.zxid();
     let request = |persistent: Vec<Cow<'static, str>>| SetWatchesRequest {
         relative_zxid: seen,

@@ -1,5 +1,5 @@
-//! Sessions through the pipeline: `ZooKeeperServer.createSession`, `reopenSession`, `closeSession`, and which sessions
-//! may still send requests.
+//! Tests how the pipeline creates, reopens and closes sessions, and which sessions may still send requests. Apache's
+//! equivalents are `createSession`, `reopenSession` and `closeSession` in `ZooKeeperServer`.
 
 use super::*;
 use crate::session::password;
@@ -113,7 +113,7 @@ fn without_close_session_txn_the_record_has_no_paths_and_no_digest() {
 fn close_session_omits_a_path_list_that_is_too_long_for_the_log() {
     let mut bench = Bench::new();
     let long = "x".repeat(64 << 10);
-    // These paths exceed 1 MiB in total, which is too long to list them in the closeSession record.
+    // These paths exceed 1 MiB in total, so the closeSession record cannot list them.
     for number in 0..=16 {
         assert_eq!(bench.create(&format!("/{long}{number}"), 1).err(), ErrorCode::OK);
     }

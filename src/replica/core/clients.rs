@@ -1,4 +1,4 @@
-//! Handling of local clients' sessions and connections, shared by all roles.
+//! Handles the sessions and connections of this server's own clients. All roles share this code.
 
 use super::state::Core;
 use crate::ids::{SessionId, Zxid};
@@ -10,8 +10,8 @@ use crate::time::Instant;
 
 /// Closes the connection if its client has seen a later zxid than this server has published, because the client would
 /// read older state here. Returns whether it closed the connection. `epoch_start` is the first zxid of the current
-/// epoch. A client that has seen no zxid above `epoch_start` is always accepted, because this server has every write of
-/// earlier epochs that any client can have seen.
+/// epoch. A client whose last seen zxid is at most `epoch_start` is always accepted. Such a client has seen only writes
+/// of earlier epochs, and this server has all of those writes.
 pub(crate) fn close_if_ahead(core: &mut Core, connect: &Connect, epoch_start: Zxid) -> bool {
     let is_ahead = connect.last_zxid_seen > core.published().zxid().max(epoch_start);
     if is_ahead {
@@ -69,9 +69,9 @@ pub(crate) fn tell_moved(core: &mut Core, connection: ConnectionId) {
     core.tell_shard(connection.shard, ToShard::Left(connection));
 }
 
-/// Closes an ended session's connection after its pending responses. It leaves the connection open in two cases. If the
-/// client is connected to a learner, the learner closes the connection when it applies the transaction. If the
-/// connection is `answered`, it gets a last response of its own, which closes it.
+/// Closes the connection of an ended session, after its queued responses are sent. There are two exceptions. A
+/// connection to another server is closed by that server, when it applies the transaction. The connection passed as
+/// `answered` gets a final response instead, which closes it.
 pub(crate) fn close_ended(core: &mut Core, owner: Option<Owner>, answered: Option<ConnectionId>) {
     let Some(owner) = owner else { return };
     core.meter_mut().count_ended_session();

@@ -1,5 +1,5 @@
-//! The batches that are *launched* (closed and handed to the log) but not yet published, and the version that clients
-//! see.
+//! Holds the version that clients see, and the batches that are launched but not yet published. A batch is *launched*
+//! when it is closed and handed to the log.
 
 use std::collections::VecDeque;
 
@@ -12,21 +12,21 @@ use crate::replica::batch::Segment;
 use crate::time::Instant;
 use crate::tree::Version;
 
-/// A batch that is launched but not yet published.
+/// A batch that is closed to new writes but not yet published.
 struct InFlight {
     /// The batch's last zxid, while the batch waits for its commit. `None` once the batch is committed. Also `None` for
     /// a batch without records, which is queued only so that its responses do not overtake earlier ones.
     uncommitted: Option<Zxid>,
-    /// Never empty.
+    /// The batch's segments. There is always at least one.
     segments: Vec<Segment>,
-    /// Number of `sync` requests that wait for a quorum to confirm the leader.
+    /// The number of `sync` requests that wait for a quorum to confirm that the leader still leads.
     unconfirmed_syncs: u32,
-    /// The batch holds the response to a reconfiguration whose configuration is not saved yet.
+    /// Whether the batch holds the response to a reconfiguration whose configuration is not saved yet.
     awaits_configuration: bool,
-    /// If the batch's last tree version is to be saved as a snapshot: the sessions that exist at that version.
+    /// The sessions that exist at the batch's last tree version. Set only if that version is to be saved as a snapshot.
     snapshot_sessions: Option<SessionList>,
     launched: Instant,
-    /// When its records were made.
+    /// When each of the batch's records was created.
     made: Moments,
 }
 
@@ -44,7 +44,7 @@ impl InFlight {
     }
 }
 
-/// Publishes batches in launch order, even if a later batch is ready first.
+/// Publishes batches in the order in which they were handed to the log, even if a later batch is ready first.
 pub(crate) struct CommitQueue {
     batches: VecDeque<InFlight>,
     /// The newest version that clients may know of.
@@ -84,7 +84,7 @@ impl CommitQueue {
         covered.last().map(InFlight::version)
     }
 
-    /// Queues a batch that is launched now.
+    /// Queues a batch that has just been sealed, to wait for its commit.
     pub(super) fn push(
         &mut self,
         now: Instant,
@@ -103,8 +103,8 @@ impl CommitQueue {
         });
     }
 
-    /// Marks the batches up to `through` as committed. For latency measurements, calls `each` once per batch, with the
-    /// creation times of the batch's records and the time at which the batch was launched.
+    /// Marks the batches up to `through` as committed. For latency measurements, calls `each` once per batch. It gets
+    /// the creation times of the batch's records and the time at which the batch was closed.
     pub(super) fn commit(&mut self, through: Zxid, mut each: impl FnMut(&Moments, Instant)) {
         for batch in &mut self.batches {
             match batch.uncommitted {
@@ -140,8 +140,8 @@ impl CommitQueue {
         was_held
     }
 
-    /// Removes batches in order, up to the first that is not ready, and advances the published version. Returns their
-    /// segments.
+    /// Removes the batches that are ready to be published from the front of the queue, and advances the published
+    /// version. Stops at the first batch that is not ready. Returns the segments of the removed batches.
     pub(super) fn take_ready(&mut self, now: Instant, snapshots: &mut Snapshots, meter: &mut Meter) -> Vec<Segment> {
         let mut segments = Vec::new();
         while let Some(batch) = self.batches.pop_front_if(|batch| batch.is_ready()) {
@@ -174,7 +174,7 @@ impl CommitQueue {
         self.batches.iter().map(|batch| batch.segments.len() as u64).sum()
     }
 
-    /// Changes of znodes that this server has launched and not committed.
+    /// The number of znode changes in the queued batches that are not committed yet.
     pub(crate) fn uncommitted_changes(&self) -> u64 {
         let uncommitted = self.batches.iter().filter(|batch| !batch.is_committed());
         uncommitted.flat_map(|batch| &batch.segments).map(|segment| segment.changes.len() as u64).sum()

@@ -3,13 +3,14 @@
 /// Log space reserved for creating and closing sessions, so that clients can still connect and read on a full disk.
 pub(crate) const SESSION_RESERVE_BYTES: u64 = 4 << 20;
 
-/// The log must guarantee enough space for the longest allowed record plus this many bytes, whatever its segment size.
-/// Ordinary writes may not use the session reserve. So with less space, the longest record might never fit, and would
-/// block all later records.
+/// The extra space that the log must guarantee on top of the longest allowed record, regardless of the segment size. It
+/// covers the session reserve, which ordinary writes may not use. Without it, the longest record might never fit, and
+/// would block all later records.
 pub const LOG_ROOM_BESIDES_BYTES: u64 = SESSION_RESERVE_BYTES;
 
-/// Tracks how much space the log has guaranteed (`admit_through`) and how much of it is used (`given`). Both are
-/// running totals in bytes. A batch is counted with its *cost*, an upper bound for the log space that it needs.
+/// Tracks how much space the log has guaranteed (`admit_through`) and how much of that space is used (`given`). Both
+/// are running totals in bytes. Each batch adds its *cost* to `given`. The cost is an upper bound for the log space
+/// that the batch needs.
 #[derive(Debug, Default)]
 pub(crate) struct LogRoom {
     admit_through: u64,
@@ -29,7 +30,7 @@ impl LogRoom {
         self.given
     }
 
-    /// Whether the log currently cannot grow beyond the space that it has guaranteed.
+    /// Whether the disk is full, so that the log cannot grow beyond the space that it has already guaranteed.
     pub(crate) const fn is_disk_full(&self) -> bool {
         self.is_disk_full
     }
@@ -43,7 +44,7 @@ impl LogRoom {
         self.given += cost;
     }
 
-    /// Takes the log's report of its space.
+    /// Applies the log core's report of how much space the log has.
     pub(crate) fn update(&mut self, admit_through: u64, is_disk_full: bool) {
         if is_disk_full && !self.is_disk_full {
             let bytes_left = admit_through.saturating_sub(self.given);
@@ -70,8 +71,8 @@ impl LogRoom {
         }
     }
 
-    /// Resets the totals to zero, because the log does the same with its totals after a truncation or a snapshot
-    /// installation.
+    /// Resets the totals of used and granted log space. The log core resets its own totals after a truncation or a
+    /// snapshot installation, and both sides must agree.
     pub(crate) const fn restart(&mut self) {
         self.given = 0;
         self.admit_through = 0;

@@ -20,7 +20,7 @@ pub(crate) enum SyncKind {
 #[derive(Default)]
 pub(crate) struct Meter {
     stats: ReplicaReport,
-    /// On a learner: requests taken from the shards in this turn.
+    /// On a learner: the number of requests forwarded to the leader in this turn.
     forwarded: u64,
 }
 
@@ -85,13 +85,13 @@ impl Meter {
         self.stats.reconfigurations += 1;
     }
 
-    /// Records how long a request waited between its shard sending it (`handed`) and this learner picking it up.
+    /// Records how long a request waited before this learner picked it up. `handed` is when the shard sent the request.
     pub(crate) fn record_forwarded(&mut self, now: Instant, handed: Instant) {
         self.forwarded += 1;
         self.stats.stages.record_n(Stage::Queue, now.since(handed), 1);
     }
 
-    /// Records how many requests a learner passed on in this turn.
+    /// Records how many requests this learner forwarded to the leader in this turn.
     pub(crate) fn end_turn(&mut self) {
         if self.forwarded > 0 {
             self.stats.queues.forwarded.record(std::mem::take(&mut self.forwarded));
@@ -103,7 +103,7 @@ impl Meter {
         self.stats.stages.record_n(Stage::Quorum, now.since(sent), 1);
     }
 
-    /// Records the queue time of a batch's requests when it is launched.
+    /// Records how long the requests of a batch were queued. Called when the batch is closed.
     pub(super) fn record_launched(&mut self, now: Instant, batch: &Sealed) {
         for (age, count) in batch.handed.ages(now) {
             self.stats.stages.record_n(Stage::Queue, age, count);
@@ -120,13 +120,13 @@ impl Meter {
         self.record_local(Milestone::Committed, now, made);
     }
 
-    /// Records that a locally created batch is published.
+    /// Records the publication of a batch that this server created.
     pub(super) fn record_applied(&mut self, now: Instant, made: &Moments) {
         self.record_local(Milestone::Applied, now, made);
     }
 
-    /// Records how long transactions that this server created took to reach `milestone`, for example their commit.
-    /// `made` holds their creation times.
+    /// Records how long this server's own transactions took to reach `milestone`, for example their commit. `made`
+    /// holds the times at which this server created them.
     pub(crate) fn record_local(&mut self, milestone: Milestone, now: Instant, made: &Moments) {
         for (age, count) in made.ages(now) {
             self.stats.milestones.record_n(milestone, age, count);

@@ -16,7 +16,7 @@ impl Moments {
         }
     }
 
-    /// The age of each timestamp at `now`, with its count.
+    /// For each timestamp, its age at `now` and the number of requests or records that arrived at that time.
     pub(super) fn ages(&self, now: Instant) -> impl Iterator<Item = (Duration, u64)> {
         self.0.iter().map(move |(at, count)| (now.since(*at), *count))
     }

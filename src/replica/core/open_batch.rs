@@ -1,4 +1,4 @@
-//! The batch that accepts new writes. [`crate::replica::batch`] explains batches and segments.
+//! The open batch, to which new writes are added. [`crate::replica::batch`] explains batches and segments.
 
 use std::ops::Range;
 
@@ -16,7 +16,7 @@ use crate::tree::{Change, Version};
 /// batches are still in flight.
 pub(crate) const BATCH_COST_MAX: u64 = 4 << 20;
 
-/// Collects records, changes and responses until they are launched together.
+/// Collects the records, changes and responses of one batch until the batch is handed to the log.
 pub(crate) struct OpenBatch {
     contents: Contents,
     segment: OpenSegment,
@@ -50,7 +50,7 @@ struct OpenSegment {
     has_transactions: bool,
 }
 
-/// A batch that accepts no more writes, without its log records.
+/// A batch that accepts no more writes. Its log records are not stored in this struct.
 pub(super) struct Sealed {
     /// The last record's zxid.
     pub(super) last: Option<Zxid>,
@@ -58,9 +58,9 @@ pub(super) struct Sealed {
     pub(super) segments: Vec<Segment>,
     /// Number of `sync` requests that wait for a quorum to confirm the leader.
     pub(super) unconfirmed_syncs: u32,
-    /// When its requests were handed over by the shards.
+    /// When the shards passed the batch's requests to the replica.
     pub(super) handed: Moments,
-    /// When its records were made.
+    /// The times at which the batch's records were created.
     pub(super) made: Moments,
 }
 
@@ -88,15 +88,15 @@ impl OpenBatch {
         !segment.has_transactions && !segment.has_replies && contents.last.is_none() && contents.closed.is_empty()
     }
 
-    /// Whether the batch must be launched before it takes another record.
+    /// Whether the batch is full, and so must be handed to the log before another record is added.
     pub(crate) fn is_full(&self) -> bool {
         self.contents.log.cost() >= BATCH_COST_MAX
     }
 
-    /// The log space that this batch and one more record need.
+    /// The log space that this batch needs if a record of `record_len` bytes is added.
     pub(super) fn cost_with(&self, record_len: usize) -> u64 {
         let (log, records_len) = (&self.contents.log, RECORD_HEADER_LEN + record_len);
-        // A full batch is launched first, so the record starts a new one.
+        // If this batch is full, the record will start a new batch, which has its own overhead.
         if self.is_full() { log.cost() + batch_cost(records_len) } else { log.cost_with(records_len) }
     }
 
@@ -109,12 +109,12 @@ impl OpenBatch {
         self.contents.last
     }
 
-    /// When the records were made.
+    /// The times at which the batch's records were created.
     pub(crate) const fn made(&self) -> &Moments {
         &self.contents.made
     }
 
-    /// Records when a shard handed over a request that joins this batch.
+    /// Records the time at which a shard passed one of this batch's requests to the replica.
     pub(crate) fn note_handed(&mut self, at: Instant) {
         self.contents.handed.note(at);
     }
@@ -174,7 +174,8 @@ impl OpenBatch {
         start..self.frames_len()
     }
 
-    /// Queues the frame written since `start` as a response. With `close`, the connection is closed after it.
+    /// Queues the frame that begins at offset `start` as a response. If `close` is set, the connection is closed after
+    /// that response.
     pub(crate) fn reply_with_frame(&mut self, connection: ConnectionId, start: usize, close: bool) {
         let frame = start..self.frames_len();
         let kind = match (close, frame.is_empty()) {
@@ -225,7 +226,8 @@ impl OpenBatch {
         std::mem::replace(&mut self.segment, OpenSegment::new(self.last_segment.len()))
     }
 
-    /// Closes the open segment with `version`, starts the next batch, and returns this one with its log records.
+    /// Closes the open segment with `version` and starts a new, empty batch. Returns the finished batch and its log
+    /// records.
     pub(super) fn seal(&mut self, version: Version) -> (Sealed, Option<Batch>) {
         self.end_segment(version);
         let Contents { log, last, records, closed, unconfirmed_syncs, handed, made } =

@@ -30,8 +30,8 @@ impl Schedule {
     /// Records a timer event. `tick` is `tickTime`.
     pub(crate) fn note_tick(&mut self, now: Instant, tick: Duration) {
         if now.since(std::mem::replace(&mut self.ticked, now)) > tick {
-            // The process was paused, so delay session expiry by a tick. The leader first has to ping its learners
-            // again, because they report client activity in their ping responses.
+            // The process was paused, so delay session expiry by a tick. This gives the leader time to ping its
+            // learners, whose responses report which clients are still active.
             self.expires_from = now + tick;
         }
     }

@@ -1,14 +1,13 @@
-//! Decides when to write a snapshot: after `snapCount` transactions or a number of log bytes. Each threshold is drawn
-//! between half and all of its limit, so that members do not all snapshot at once (Apache's
-//! `SyncRequestProcessor.shouldSnapshot`).
+//! Decides when to write a snapshot. There are two limits: `snapCount` transactions, and a number of log bytes. For
+//! each limit, the actual threshold is a random value between half the limit and the full limit. This keeps members
+//! from all writing a snapshot at once (Apache's `SyncRequestProcessor.shouldSnapshot`).
 //!
 //! Apache's default limit of 4 GiB of log between snapshots is too high for a small tree: with 1 MB writes, startup
 //! would replay gigabytes of log. So the limit also depends on the size of the last snapshot ([`LOG_PER_SNAPSHOT`]).
 
-/// The limit for log growth, as a multiple of the last snapshot's size.
+/// The limit for log growth between two snapshots, as a multiple of the last snapshot's size.
 const LOG_PER_SNAPSHOT: u64 = 2;
-/// The limit derived from the last snapshot's size is never below this many bytes. The threshold that triggers a
-/// snapshot is between half and all of the limit.
+/// The minimum, in bytes, for the log growth limit that is derived from the last snapshot's size.
 const LOG_BYTES_MIN: u64 = 256 << 20;
 
 /// Counts what was logged since the last snapshot.
@@ -28,9 +27,9 @@ pub(super) struct SnapshotTrigger {
 }
 
 impl SnapshotTrigger {
-    /// Creates a trigger that fires after a random 50% to 100% of `txns_max` transactions or of `bytes_max` bytes are
-    /// logged. The byte limit is lower than `bytes_max` if snapshots are small. A `bytes_max` of 0 disables the byte
-    /// limit.
+    /// Creates a trigger that fires when the logged transactions reach a count limit or a byte limit. The limits are a
+    /// random 50% to 100% of `txns_max` and of `bytes_max`. The byte limit is lowered further if snapshots are small. A
+    /// `bytes_max` of 0 disables the byte limit.
     pub(super) fn new(txns_max: u64, bytes_max: u64, seed: u64) -> Self {
         let mut trigger = Self {
             txns_max,
@@ -46,7 +45,7 @@ impl SnapshotTrigger {
         trigger
     }
 
-    /// Counts transactions.
+    /// Counts newly logged transactions and their bytes toward the next snapshot.
     pub(super) fn logged(&mut self, txns: u64, bytes: u64) {
         self.txns += txns;
         self.bytes += bytes;
@@ -61,12 +60,12 @@ impl SnapshotTrigger {
         self.txns = self.txns_at + 1;
     }
 
-    /// A snapshot of this size was written.
+    /// Records the size of the snapshot that was just written.
     pub(super) fn written(&mut self, snapshot_len: u64) {
         self.snapshot_len = snapshot_len;
     }
 
-    /// Resets the counters and draws new thresholds.
+    /// Resets the counters and picks new random thresholds.
     pub(super) fn reset(&mut self) {
         self.txns = 0;
         self.bytes = 0;

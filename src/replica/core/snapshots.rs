@@ -1,13 +1,13 @@
-//! Tracks a snapshot through its stages. When a snapshot is due, the next batch to be launched *claims* it: that
-//! batch's version will be saved. The snapshot then waits until the batch is committed and durable in the local log,
-//! and is finally written. Only one snapshot runs at a time.
+//! Tracks a snapshot through its stages. When a snapshot is due, the next batch that is sent to the log *claims* it.
+//! This means that the snapshot will save that batch's version of the tree. The snapshot is written once the batch is
+//! committed and durable in the local log. Only one snapshot runs at a time.
 
 use super::snapshot_trigger::SnapshotTrigger;
 use crate::ids::{SessionId, Zxid};
 use crate::replica::event::Options;
 use crate::tree::Version;
 
-/// Sessions with their timeouts, as a snapshot has them.
+/// Sessions with their timeouts, in the form that a snapshot stores.
 pub(super) type SessionList = Vec<(SessionId, i32)>;
 
 /// Decides when to write a snapshot, and tracks it until it is written.
@@ -16,7 +16,7 @@ pub(crate) struct Snapshots {
     /// Whether a snapshot is in progress. Set when a batch is chosen for the snapshot, and cleared when the storage has
     /// written or canceled the snapshot.
     is_running: bool,
-    /// A snapshot that waits for the log to be durable through its version.
+    /// A snapshot that is delayed until the log is durable up to the snapshot's zxid.
     waiting: Option<(Version, SessionList)>,
 }
 
@@ -46,7 +46,7 @@ impl Snapshots {
         self.waiting = Some((version, sessions));
     }
 
-    /// Takes the waiting snapshot if the log is durable up to its zxid.
+    /// If the log is durable up to the zxid of the snapshot in `waiting`, removes and returns that snapshot.
     pub(super) fn take_covered(&mut self, durable: Zxid) -> Option<(Version, SessionList)> {
         self.waiting.take_if(|(version, _)| version.zxid() <= durable)
     }
@@ -60,9 +60,9 @@ impl Snapshots {
         self.trigger.written(len);
     }
 
-    /// Abandons a snapshot whose writing has not started, and makes the next snapshot due at once. Such a snapshot
-    /// waits either for its batch to commit (the caller then passes `is_uncommitted`), or for the log to become
-    /// durable. If it were not abandoned, it would stay marked as running and block all later snapshots.
+    /// Abandons a snapshot whose writing has not started, and makes the next snapshot due at once. Otherwise the
+    /// snapshot would stay marked as running and block all later snapshots. An unstarted snapshot waits either for its
+    /// batch to commit or for the log to become durable. The caller sets `is_uncommitted` in the first case.
     pub(super) fn abandon_unstarted(&mut self, is_uncommitted: bool) {
         if self.waiting.take().is_some() || is_uncommitted {
             self.is_running = false;
@@ -70,14 +70,15 @@ impl Snapshots {
         }
     }
 
-    /// Forgets the running snapshot. When the storage truncates the log or installs the leader's snapshot, it cancels
-    /// the running snapshot without reporting that.
+    /// Forgets the running snapshot. This is needed after a log truncation or the installation of the leader's
+    /// snapshot, because the storage then cancels the running snapshot without reporting it.
     pub(crate) fn cancel(&mut self) {
         self.waiting = None;
         self.is_running = false;
     }
 
-    /// Cancels the running snapshot and counts from zero, because the state was replaced.
+    /// Cancels the running snapshot, and resets the counters that trigger the next one. Call it after the server's
+    /// state was replaced.
     pub(super) fn restart(&mut self) {
         self.trigger.reset();
         self.cancel();

@@ -42,16 +42,18 @@ pub(crate) struct Core {
     actions: VecDeque<Action>,
 }
 
-/// Options for launching a batch, supplied by the server's current role.
+/// Options for launching a batch, which closes the open batch and starts to write it. The server's current role
+/// supplies them.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Launch {
-    /// Whether the server creates or forwards writes. Only then does it take snapshots.
+    /// Whether the server creates or forwards writes. The server takes snapshots only if this is true.
     pub(crate) takes_writes: bool,
-    /// Whether the batch answers a reconfiguration, and so waits for [`Core::release_configuration`].
+    /// Whether the batch contains the response to a reconfiguration. Such a batch is not published until
+    /// [`Core::release_configuration`] is called.
     pub(crate) awaits_configuration: bool,
 }
 
-/// The components.
+/// The constructor, and access to the core's components.
 impl Core {
     pub(crate) fn new(options: &Options, mut pipeline: Pipeline, now: Now) -> Self {
         assert!(options.shards > 0 && options.shards <= 256, "a server has 1 to 256 shards, not {}", options.shards);
@@ -125,7 +127,7 @@ impl Core {
     }
 }
 
-/// Actions.
+/// Methods that queue actions for the replica's event loop, such as messages to the shards.
 impl Core {
     pub(crate) fn emit(&mut self, action: Action) {
         self.actions.push_back(action);
@@ -158,7 +160,7 @@ impl Core {
     }
 }
 
-/// Filling the open batch.
+/// The methods that fill the open batch.
 impl Core {
     /// Whether the log guarantees space for a record of this length plus `reserve` bytes.
     pub(crate) fn has_room_for(&self, record_len: usize, reserve: u64) -> bool {
@@ -189,9 +191,9 @@ impl Core {
         self.open.reply(connection, kind);
     }
 
-    /// Prepares the open segment for a connection's next write. `after_read` means that the client has queued reads
-    /// between its previous write and this one. Those reads must see the state between the two writes. So a new segment
-    /// is started if the open segment holds the previous write.
+    /// Prepares the open batch for a connection's next write. `after_read` says whether the client has queued reads
+    /// between its previous write and this one. Those reads must see the state between the two writes. So if the
+    /// batch's current segment holds the previous write, that segment ends here with its own tree version.
     pub(crate) fn begin_write(&mut self, connection: ConnectionId, after_read: bool) {
         if after_read && self.open.segment_has_write_of(connection) {
             let version = self.cut_segment_version();
@@ -220,14 +222,14 @@ impl Core {
         if let Some(log) = log {
             self.append(log, batch.records);
         }
-        // A learner's batches hold no log records, but it needs snapshots too, or its log would grow forever. Only the
-        // newest version can become a snapshot, because the session list saved with it is the current one.
+        // A learner needs snapshots even though its batches hold no log records, or its log would grow forever. Only
+        // the newest version can become a snapshot, because a snapshot is saved with the current session list.
         let is_snapshot = launch.takes_writes && newest == self.pipeline.view().zxid() && self.snapshots.claim_if_due();
         let sessions = is_snapshot.then(|| self.pipeline.sessions().iter().collect());
         self.queue.push(self.now.instant, batch, launch.awaits_configuration, sessions);
     }
 
-    /// Hands the open batch's records to the log, and drops its responses.
+    /// Hands the open batch's records to the log, and drops the batch's responses.
     pub(crate) fn append_unanswered(&mut self) {
         let version = self.cut_segment_version();
         if let (batch, Some(log)) = self.open.seal(version) {
@@ -235,7 +237,7 @@ impl Core {
         }
     }
 
-    /// Hands records to the log. The caller is responsible for checking the space.
+    /// Hands records to the log. The caller must first check that the log has space for them.
     pub(crate) fn append(&mut self, batch: Batch, records: u64) {
         self.snapshots.count_logged(records, batch.cost());
         self.meter.count_batch();
@@ -259,8 +261,9 @@ impl Core {
         self.log_durable = through;
     }
 
-    /// Marks batches up to `through` as committed: durable locally on a standalone server, or on a quorum in an
-    /// ensemble. Calls `each` per batch with its records' creation times and its launch time.
+    /// Marks the batches up to `through` as committed. On a standalone server this means that they are durable locally,
+    /// and in an ensemble that they are durable on a quorum. Calls `each` for every such batch, with the creation times
+    /// of its records and the time at which it was handed to the log.
     pub(crate) fn commit(&mut self, through: Zxid, mut each: impl FnMut(&mut Meter, &Moments, Instant)) {
         self.queue.commit(through, |made, launched| each(&mut self.meter, made, launched));
     }
@@ -308,26 +311,26 @@ impl Core {
         self.queue.published()
     }
 
-    /// Makes the newest state the one served to clients and learners.
+    /// Publishes the newest state of the tree, so that clients and learners are served from it.
     pub(crate) fn publish_head(&mut self) {
         self.queue.set_published(self.pipeline.create_version());
     }
 
-    /// Whether no batch is open or in flight.
+    /// Whether the open batch is empty and no batch is in flight.
     pub(crate) fn is_drained(&self) -> bool {
         self.queue.is_empty() && self.open.is_empty()
     }
 
-    /// Starts the pending snapshot once the log is durable up to its zxid. Otherwise recovery could find a log that
-    /// ends before the snapshot. Only ensemble members have to wait, because a quorum can commit before the local disk
-    /// has finished.
+    /// Starts the requested snapshot once the log is durable up to the snapshot's zxid. If it started earlier, recovery
+    /// could find a log that ends before the snapshot. Only ensemble members have to wait, because a quorum can commit
+    /// a transaction before the local disk has synced it.
     pub(crate) fn start_snapshot_if_logged(&mut self) {
         if let Some((version, sessions)) = self.snapshots.take_covered(self.log_durable) {
             self.emit(Action::Log(Command::Snapshot(Box::new(ImageSource::new(version, sessions)))));
         }
     }
 
-    /// The storage has written the snapshot, with `len` bytes, or has failed to.
+    /// Handles the end of a snapshot write. `len` is the snapshot's size in bytes, or `None` if the write failed.
     pub(crate) fn handle_snapshot_ended(&mut self, len: Option<u64>) {
         if let Some(len) = len {
             self.snapshots.note_len(len);
@@ -337,7 +340,7 @@ impl Core {
     }
 }
 
-/// Changes of role and of state.
+/// Methods for when the server's role ends, or its log is truncated or replaced.
 impl Core {
     /// Drops all responses that are not published yet.
     pub(crate) fn drop_batches(&mut self) {
@@ -345,11 +348,12 @@ impl Core {
         self.queue.clear();
     }
 
-    /// Drops what a leader or learner has not published, and makes the pipeline ready for the next role.
+    /// Drops the batches that the leader or learner has not published, and prepares the pipeline for the next role.
     pub(crate) fn end_role(&mut self) {
         self.snapshots.abandon_unstarted(self.queue.has_snapshot());
         self.drop_batches();
-        // Keep applied records in the tree: the log has them too. They are truncated if the next leader lacks them.
+        // Do not roll back applied transactions, because they are also in the log. If the next leader lacks them, they
+        // will be truncated then.
         let head = self.pipeline.create_version();
         self.pipeline.committed(head.zxid());
         self.pipeline.rewind(&head, self.now.instant);

@@ -16,7 +16,7 @@ fn quoted(path: &Path) -> String {
     if path.bytes().all(is_plain) { path } else { format!("'{}'", path.replace('\'', r"'\''")) }
 }
 
-/// Command that moves this server's data folders away.
+/// Returns a shell command that renames this server's data folders to `*.discarded`.
 pub(super) fn discard_command(folders: &[PathBuf]) -> String {
     let moves = folders.iter().map(|folder| {
         let mut aside = folder.clone().into_os_string();

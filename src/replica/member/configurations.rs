@@ -1,4 +1,4 @@
-//! A member's configurations, and whether they are saved.
+//! Tracks a member's ensemble configurations and whether they have been saved to disk.
 //!
 //! A member has a committed configuration, and perhaps a newer proposed one. [`Action::Configure`] saves both before the member sends
 //! anything that depends on them: an acknowledgement, a vote, or the answer to the client that asked for the reconfiguration. A member that
@@ -17,7 +17,7 @@ pub(crate) struct Configurations {
     last_seen: Option<Arc<Membership>>,
     /// The number of requested saves whose result the storage has not reported yet.
     saving: u32,
-    /// The last save failed. It is tried again before the server votes.
+    /// Whether the last save failed. A failed save is retried before the server votes.
     has_failed: bool,
 }
 
@@ -52,7 +52,7 @@ impl Configurations {
     }
 
     /// Activates a configuration unless it is outdated or `reconfigEnabled` is off (`QuorumPeer.processReconfig`).
-    /// Returns the previous one if the members changed.
+    /// Returns the previous configuration if the members changed.
     pub(super) fn activate(
         &mut self,
         core: &mut Core,

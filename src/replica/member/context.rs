@@ -1,4 +1,4 @@
-//! The state that a role borrows from the member, and the error by which a role steps down.
+//! The state that a role borrows from the member, and the error that a role returns in order to step down.
 
 use super::backoff::Backoff;
 use super::configurations::Configurations;
@@ -37,7 +37,7 @@ impl StepDown {
         Self { rejected, ..self }
     }
 
-    /// The reason and the rejected connection.
+    /// Returns the reason for stepping down, and the connection to close because its request was rejected.
     pub(super) fn into_parts(self) -> (String, Option<ConnectionId>) {
         (self.why, self.rejected)
     }
@@ -48,7 +48,7 @@ pub(crate) struct Context<'a> {
     pub(super) core: &'a mut Core,
     pub(super) options: &'a MemberOptions,
     pub(super) election: &'a mut Election,
-    /// The newest transaction records, kept in memory to synchronize learners. They end with the last applied record.
+    /// The newest transaction records, up to the last applied one. They are kept in memory to synchronize learners.
     pub(super) history: &'a mut History,
     pub(super) disk: &'a mut Disk,
     pub(super) configurations: &'a mut Configurations,
@@ -79,7 +79,7 @@ impl Context<'_> {
         }
     }
 
-    /// Publishes the batches that are ready, under this member's lease.
+    /// Publishes the batches that are ready, together with the time at which this member's lease ends.
     pub(super) fn publish_ready(&mut self) {
         self.core.publish_ready(Some(self.lease.until()));
     }
@@ -92,9 +92,9 @@ impl Context<'_> {
         self.full_disk.note_serving();
     }
 
-    /// Makes this server sit out the next election. Call it before stepping down because something other than a log
-    /// record, such as an epoch or a configuration, could not be saved. The server can then neither lead nor follow,
-    /// even if its log reports free space.
+    /// Makes this server sit out the next election. Call it before stepping down after a failure to save something
+    /// outside the log, such as an epoch or a configuration. After such a failure the server can neither lead nor
+    /// follow, even if its log reports free space.
     pub(super) fn abstain(&mut self) {
         self.full_disk.abstain(self.now(), self.options);
         self.election.abstain();

@@ -18,7 +18,7 @@ pub(crate) struct Disk {
     /// Increases whenever an election ends. It keeps a new role from receiving the results of operations that an
     /// earlier role requested.
     role_number: u64,
-    /// Learners still need the records after this zxid. The log core was asked to keep them.
+    /// The zxid after which the log core was asked to keep all records, because learners still need them.
     log_kept: Option<Zxid>,
 }
 
@@ -29,7 +29,7 @@ enum Work {
     Install(Zxid),
 }
 
-/// Which role asked for an operation that has completed.
+/// Whether a completed disk operation was requested in the member's latest role or in an earlier one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Requester {
     /// No election has ended since the request. If the member leads or follows, its current role made the request.
@@ -100,7 +100,7 @@ impl Disk {
         }
     }
 
-    /// Completes the oldest operation, which must be a save.
+    /// Completes the oldest pending operation, which must be a request to save the epochs.
     pub(super) fn complete_save(&mut self, is_saved: bool) -> Requester {
         let (work, requester) = self.complete();
         let Work::Save(epochs) = work else { panic!("the storage reported on the epochs, but was asked for {work:?}") };

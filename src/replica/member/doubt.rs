@@ -1,4 +1,5 @@
-//! Handles a member that may have lost acknowledged writes, because it has no data or had none when it last joined.
+//! Handles a member that may have lost acknowledged writes. This is suspected if the member has no data, or had no data
+//! when it last joined the ensemble.
 //!
 //! A member without data may be new, or may have lost its disk. It collects the other servers' votes before it votes
 //! itself ([`Election::listen`](crate::election::Election::listen)). If the ensemble has data, the member saves a mark
@@ -27,7 +28,8 @@ pub(super) fn is_in_doubt(cx: &Context<'_>) -> bool {
     is_doubtful(cx.options, cx.disk.epochs(), cx.core.log_end())
 }
 
-/// Whether the leader's vote shows existing data, from an ensemble or a formerly standalone server.
+/// Whether the leader's vote shows that the leader already has data, written either by an ensemble or by a standalone
+/// server.
 fn has_past(vote: &Vote) -> bool {
     vote.peer_epoch > 0 || vote.zxid > Zxid::ZERO
 }

@@ -48,7 +48,7 @@ fn handle_report(role: &mut Role, cx: &mut Context<'_>, report: &Report) -> Step
         Report::InstallFailed { zxid, .. } => handle_install_failed(role, cx, zxid),
         // `Replica` handles snapshot reports itself, because they are the same for standalone servers and members.
         Report::SnapshotDone(_) | Report::SnapshotFailed { .. } => {}
-        // A member ignores these reports, because the replica's caller handles them (see this function's doc comment).
+        // These reports need no action from a member (see this function's doc comment).
         Report::Truncated { .. } | Report::Purged { .. } | Report::Failed(_) | Report::Closed => {}
     }
     Ok(())
@@ -94,8 +94,9 @@ fn handle_configured(role: &mut Role, cx: &mut Context<'_>) -> Step {
     }
 }
 
-/// Handles a failure to save the configurations. This member must not send anything that depends on them, so it leaves
-/// the quorum, and votes again only after a save has succeeded. The other members continue without it.
+/// Handles a failure to save the committed and proposed configurations. This member must not send anything that depends
+/// on them, so it leaves the quorum. It votes again only after a save has succeeded. The other members continue without
+/// it.
 fn handle_configure_failed(role: &mut Role, cx: &mut Context<'_>) -> Step {
     cx.configurations.complete_save(false);
     cx.abstain();
@@ -156,8 +157,8 @@ fn handle_installed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
 /// member reloads its old state from disk.
 fn handle_install_failed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
     if cx.disk.complete_install(zxid) == Requester::LatestRole && role.has_leader() {
-        // Sit out the next election. Otherwise one leader after another would win with this server's vote and time out
-        // waiting for it to synchronize (seed 757670 of the simulator).
+        // Sit out the next election. Otherwise each new leader would win with this server's vote, and then time out
+        // because this server cannot synchronize (seed 757670 of the simulator).
         cx.abstain();
         transitions::step_down(role, cx, StepDown::because("no disk space for the leader's snapshot"));
     }

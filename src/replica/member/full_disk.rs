@@ -1,7 +1,7 @@
 //! A leader with a full disk steps down, so that a member with free space can be elected.
 //!
-//! No timeout would remove such a leader: it stops proposing writes, but reads, pings and sessions keep working. It
-//! steps down only if its followers can form a quorum without it.
+//! No timeout would remove such a leader: it stops proposing writes, but reads, pings and sessions keep working. The
+//! leader steps down only if its followers can form a quorum without it.
 //!
 //! A voter with a full disk *abstains* (sits out elections) for a while after it stops leading or following. Otherwise
 //! it would often win with the newest history or the highest id, or elect a leader that it then cannot follow.
@@ -14,16 +14,16 @@ use std::time::Duration;
 use super::options::MemberOptions;
 use crate::time::Instant;
 
-/// Ticks with a full disk before a leader first steps down. After each step down, the wait grows by the factor below,
-/// up to the maximum.
+/// The number of ticks that a leader with a full disk waits before it first steps down. Each time it steps down, the
+/// wait is multiplied by `PATIENCE_FACTOR`, up to `PATIENCE_TICKS_MAX`.
 const PATIENCE_TICKS: u32 = 2;
 const PATIENCE_FACTOR: u32 = 4;
 const PATIENCE_TICKS_MAX: u32 = 512;
 
-/// Ticks for which a member initially sits out an election. This is long enough for the other members to finish the
-/// election, but delays them only briefly if they need this member's vote. The time doubles with each abstention until
-/// the member serves again, up to twice `initLimit`. That cap is the most time that the member could waste by voting: a
-/// leader elected with its vote waits at most that long for it to join.
+/// The length of a member's first abstention, in ticks. It is long enough for the other members to finish the election,
+/// but delays them only briefly if they need this member's vote. Each further abstention is twice as long, until the
+/// member serves clients again. The maximum is twice `initLimit`. A longer abstention would cost more time than voting
+/// could: a leader elected with this member's vote waits at most that long for the member to join.
 const ABSTENTION_TICKS: u32 = 2;
 /// Minimum time to sit out an election, as a multiple of `finalizeWait`. Without this minimum, a short `tickTime` would
 /// let the member return while the election is still running. The member would then win if it has the highest id (seed
@@ -33,20 +33,21 @@ const ABSTENTION_ELECTIONS: u32 = 5;
 /// Ticks that a member stays out of the ensemble after running out of memory.
 const MEMORY_TICKS: u32 = 2;
 
-/// Backoff state for a full disk or memory.
+/// The backoff state of a member whose disk or memory is full.
 #[derive(Debug, Default)]
 pub(crate) struct FullDisk {
     /// When the disk became full.
     since: Option<Instant>,
-    /// How often this server has stepped down as leader since then.
+    /// How often this server has stepped down as leader since the disk became full.
     step_downs: u32,
-    /// Elections sat out since this server last served clients.
+    /// The number of elections that this server has sat out since it last served clients.
     abstained: u32,
     /// Until when this server sits out elections.
     abstains_until: Option<Instant>,
     /// Until when this server stays out of the ensemble for lack of memory.
     lacks_memory_until: Option<Instant>,
-    /// The abstention is due only to a full log, and ends when the log has space.
+    /// Whether a full log is the only reason why this server sits out elections. If so, it takes part again as soon as
+    /// the log has space.
     is_for_log: bool,
 }
 
@@ -57,8 +58,9 @@ impl FullDisk {
             self.since.get_or_insert(now);
         } else if self.since.take().is_some() {
             self.step_downs = 0;
-            // If the abstention has another cause, keep it. For example, after a failed snapshot installation the
-            // reopened log reports space that it does not have (seed 875896 of the simulator).
+            // Rejoin elections only if the full log was the sole reason to sit them out. After a failed snapshot
+            // installation, for example, the reopened log reports space that it does not have (seed 875896 of the
+            // simulator).
             if std::mem::take(&mut self.is_for_log) {
                 self.abstains_until = None;
             }
@@ -76,12 +78,12 @@ impl FullDisk {
         self.step_downs = self.step_downs.saturating_add(1);
     }
 
-    /// Until when this server sits out elections, for lack of disk space or memory.
+    /// The time until which this server sits out elections because it lacks disk space or memory.
     pub(super) fn abstains_until(&self) -> Option<Instant> {
         self.abstains_until.max(self.lacks_memory_until)
     }
 
-    /// Starts an abstention that continues even if the log reports space.
+    /// Starts an abstention from elections. It does not end early when the log has free space again.
     pub(super) fn abstain(&mut self, now: Instant, options: &MemberOptions) {
         let election = Duration::from_millis(options.finalize_wait_ms);
         let first = options.ticks(ABSTENTION_TICKS).max(election * ABSTENTION_ELECTIONS);
@@ -91,7 +93,8 @@ impl FullDisk {
         self.is_for_log = false;
     }
 
-    /// Starts an abstention if the log is full and none is running. Returns whether it started one.
+    /// Starts sitting out elections if the log is full, unless this server already sits them out. Returns whether it
+    /// started.
     pub(super) fn abstain_if_log_is_full(&mut self, now: Instant, options: &MemberOptions) -> bool {
         let is_due = self.since.is_some() && self.abstains_until.is_none();
         if is_due {
@@ -112,7 +115,7 @@ impl FullDisk {
         self.abstained = 0;
     }
 
-    /// Ends expired abstentions.
+    /// Ends the periods of staying out of the ensemble whose time has run out.
     pub(super) fn tick(&mut self, now: Instant) {
         self.abstains_until.take_if(|until| now >= *until);
         self.lacks_memory_until.take_if(|until| now >= *until);

@@ -1,4 +1,4 @@
-//! What one role passes on to the next.
+//! The state that a member carries over from one role to the next.
 
 use crate::election::Outcome;
 use crate::ids::{Epoch, ServerId};
@@ -10,7 +10,8 @@ pub(crate) struct Handover {
     /// The server to accept as leader without an election. It is set when a reconfiguration names the next leader, or
     /// when this server reconnects to its leader to request a snapshot.
     designated: Option<ServerId>,
-    /// The leader's records did not match the local history, so the next attempt requests a snapshot.
+    /// Whether the next attempt to follow requests a snapshot. Set when the leader's records do not match the local
+    /// history.
     wants_snapshot: bool,
     /// While leading, this server may learn that another member has already accepted an epoch from a different leader.
     /// This field holds the highest such epoch. The next time this server leads, it must choose a higher one.
@@ -65,7 +66,7 @@ impl Handover {
         self.voted_for == Some(leader)
     }
 
-    /// Takes the number for the next connection to a leader.
+    /// Allocates the id of the next connection to a leader.
     pub(super) const fn take_dial(&mut self) -> DialId {
         self.last_dial += 1;
         DialId(self.last_dial)

@@ -10,19 +10,20 @@ use std::time::Duration;
 use super::options::MemberOptions;
 use crate::time::Instant;
 
-/// The lease last sent to the shards, and the detection of process suspensions.
+/// Holds the lease that was last sent to the shards, and detects when the process was suspended.
 pub(crate) struct Lease {
-    /// `Instant(0)` without a lease.
+    /// When the lease expires. `Instant(0)` if there is no lease.
     until: Instant,
-    /// Whether it was logged that the current lease has expired.
+    /// Whether the expiry of the current lease has already been logged.
     has_logged_expiry: bool,
     last_event: Instant,
-    /// When the lease expired, during a [`Gap`].
+    /// The time at which the lease expired. Set only during a [`Gap`].
     gap_start: Option<Instant>,
 }
 
-/// A period of more than a tick without a lease, during which the shards answer no client. Shorter periods are ignored,
-/// because they cannot make a session expire. A client that is waiting for a delayed response still counts as active.
+/// A period of more than one tick in which this member has no lease, so its shards answer no client. A shorter period
+/// is ignored, because it cannot make a session expire: it only delays responses, and a client that waits for a
+/// response counts as active.
 pub(super) enum Gap {
     None,
     Open,
@@ -39,10 +40,10 @@ impl Lease {
         self.until
     }
 
-    /// Stores the lease that the current role has confirmed, at the end of an event loop turn. While a configuration is
-    /// being saved, committed transactions may be held back from the shards (`is_held_back`). The lease is not extended
-    /// in that time. The held transactions may close sessions, and with a longer lease the shards would keep serving
-    /// those sessions.
+    /// Stores the lease that the current role has confirmed. Called at the end of each turn. Does not extend the lease
+    /// while committed transactions are held back from the shards (`is_held_back`), which can happen while a
+    /// configuration is being saved. Those transactions may close sessions, and a longer lease would let the shards
+    /// keep serving the closed sessions.
     pub(super) fn update(&mut self, confirmed: Option<Instant>, is_held_back: impl FnOnce() -> bool) {
         let confirmed = confirmed.unwrap_or(Instant(0));
         if confirmed <= self.until || !is_held_back() {

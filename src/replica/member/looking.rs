@@ -1,4 +1,4 @@
-//! The role of a member during an election. If that takes long, it may serve read-only clients.
+//! The role of a member during an election. If the election takes long, the member may serve read-only clients.
 
 use std::time::Duration;
 
@@ -22,13 +22,14 @@ const WAIT_TICKS: u32 = 5;
 pub(crate) struct Looking {
     since: Instant,
     is_read_only: bool,
-    /// Whether it has logged which voters it is waiting for.
+    /// Whether the member has already logged which voters it is waiting for.
     has_logged_wait: bool,
 }
 
 impl Looking {
-    /// Starts an election, or accepts the designated leader without one. A member that may have lost acknowledged
-    /// writes first collects the other servers' votes, and only then votes itself.
+    /// Starts an election. If the previous role has already named the next leader (see `Handover`), accepts that leader
+    /// without an election. A member that may have lost acknowledged writes collects the other servers' votes before it
+    /// casts its own.
     pub(super) fn start(cx: &mut Context<'_>) -> Self {
         let (now, log_end, epochs) = (cx.now(), cx.core.log_end(), cx.disk.epochs());
         assert_eq!(
@@ -38,7 +39,8 @@ impl Looking {
         );
         cx.stats.count_election();
         // Vote with at least the epoch of the last record: this server must have synchronized with that epoch's leader.
-        // A lower epoch could let a server win that later sees in ACKEPOCH that this server is ahead of it.
+        // With a lower epoch, a server with an older history could win. That leader would then learn from ACKEPOCH that
+        // this server is ahead.
         let current = epochs.current.max(log_end.epoch());
         if let Some(leader) = take_designated(cx) {
             cx.election.designate(leader, log_end, current);
@@ -113,7 +115,8 @@ impl Looking {
     }
 }
 
-/// Takes the designated leader, provided it is a voter.
+/// Takes the id of the server that was designated as the next leader. Returns `None` if there is no such server, if it
+/// is not a voter, or if it may not lead.
 fn take_designated(cx: &mut Context<'_>) -> Option<ServerId> {
     let leader = cx.handover.take_designated()?;
     // A member whose history is in doubt does not lead, even if a leader designates it.

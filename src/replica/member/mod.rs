@@ -7,11 +7,12 @@
 //!     └────────────────────────────steps down────────────────────────┘
 //! ```
 //!
-//! A role owns the data that ends with it (`looking`, `leading`, `following`). It borrows everything else as a
-//! [`Context`](context::Context). A role never replaces itself. It returns [`StepDown`](context::StepDown), so no code
-//! of that role runs afterwards, and `transitions` makes the change.
+//! Each role (`looking`, `leading`, `following`) owns the data that is dropped when the role ends. It borrows
+//! everything else through a [`Context`](context::Context). A role never switches to the next role itself. Instead, it
+//! returns [`StepDown`](context::StepDown), and `transitions` makes the switch. This ensures that no code of the old
+//! role runs afterwards.
 //!
-//! Start reading at `state` and `events`.
+//! Start reading at the modules `state` and `events`.
 
 mod advice;
 mod backoff;

@@ -11,11 +11,12 @@ use crate::zab::HistoryOptions;
 /// Ensemble settings, filled in by `config`.
 #[derive(Clone, Debug)]
 pub struct EnsembleOptions {
-    /// This server.
+    /// The id of this server.
     pub my_id: ServerId,
     /// The active configuration at startup: all servers, including this one.
     pub membership: Arc<Membership>,
-    /// A newer proposed configuration at startup, which may already be committed (Apache's `.dynamic.next`).
+    /// A newer configuration that had been proposed when the server stopped (Apache's `.dynamic.next`). It may already
+    /// be committed.
     pub last_seen: Option<Arc<Membership>>,
     /// Rules that every configuration must satisfy.
     pub change_rules: ChangeRules,
@@ -25,7 +26,7 @@ pub struct EnsembleOptions {
     pub init_limit: u32,
     /// `syncLimit`: ticks after which a silent peer times out.
     pub sync_limit: u32,
-    /// `fastleader.minNotificationInterval`, milliseconds.
+    /// The initial delay before an election vote is resent, in milliseconds (`fastleader.minNotificationInterval`).
     pub notification_min_ms: u64,
     /// `fastleader.maxNotificationInterval`, milliseconds.
     pub notification_max_ms: u64,
@@ -36,9 +37,9 @@ pub struct EnsembleOptions {
     pub epoch_wait_max_ms: Option<u64>,
     /// `readonlymode.enabled`: whether read-only clients are served without a leader.
     pub read_only_mode: bool,
-    /// `localSessionsEnabled`.
+    /// `localSessionsEnabled`: whether new sessions are local, that is, known only to the server that created them.
     pub local_sessions: bool,
-    /// `localSessionsUpgradingEnabled`.
+    /// `localSessionsUpgradingEnabled`: whether a local session becomes global when it creates an ephemeral znode.
     pub local_session_upgrading: bool,
     /// `zoo.quorum.acceptUnknown`: whether servers outside the configuration may follow. With `reconfigEnabled` they
     /// may follow even without this option, but the leader then does not trust them.
@@ -49,9 +50,10 @@ pub struct EnsembleOptions {
     pub history: HistoryOptions,
     /// Maximum payload of a quorum packet, in bytes (`jute.maxbuffer` plus the leader's overhead).
     pub packet_bytes_max: usize,
-    /// The operator has declared this server new (file `initialize`), so it votes although it has no data.
+    /// Whether the operator has declared this server new by creating the file `initialize`. If so, the server votes
+    /// although it has no data.
     pub is_new: bool,
-    /// Where this server's data is, for messages.
+    /// This server's data folders, so that log messages can name them.
     pub data_folders: Vec<PathBuf>,
 }
 

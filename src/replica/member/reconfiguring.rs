@@ -7,7 +7,7 @@ use crate::ids::ServerId;
 use crate::pipeline::CONFIG_PATH;
 use crate::quorum::{self, Membership};
 
-/// Where the state in memory has just come from.
+/// The source from which the in-memory state was just loaded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum DataSource {
     Disk,
@@ -30,8 +30,8 @@ pub(super) fn is_same_leader(leader: ServerId, before: &Membership, after: &Memb
 /// have saved that configuration. Only then is it safe to shut down the removed members, because the quorum can restart
 /// without them.
 ///
-/// A step down closes all connections, so it would lose a response that is not yet sent. If a client was answered, the
-/// planned step down (`leaves`) is therefore left for a later event loop turn. Otherwise it is returned now.
+/// Stepping down closes all connections, so an unsent response would be lost. If this call answers a client, the
+/// planned step down stays in `leaves` for a later event loop turn. Otherwise the call returns the step down.
 pub(super) fn answer_or_leave(cx: &mut Context<'_>, leaves: &mut Option<StepDown>) -> Step {
     let is_answered = cx.core.release_configuration();
     cx.publish_ready();
@@ -62,9 +62,9 @@ pub(super) fn reconcile_with_data(cx: &mut Context<'_>, source: DataSource) {
 
 /// Returns the configuration in `/zookeeper/config` if it is newer than the one in this server's configuration files.
 /// That happens if the files were lost, replaced or not writable. The caller treats the result as proposed, because the
-/// log does not show whether it was committed. Returns `None` if the server addresses in the znode show that the data
-/// was copied from another ensemble's machines, to which this server must not connect. That check is skipped for data
-/// that the leader has just sent.
+/// log does not show whether it was committed. Data on disk may have been copied from another ensemble, to which this
+/// server must not connect. If the server addresses in the znode reveal such a copy, the result is `None`. Data that
+/// the leader has just sent is not checked for this.
 fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>> {
     let newest = cx.configurations.newest();
     let recovered = parse(cx.core.pipeline().view().znode(CONFIG_PATH)?.data()?)?;

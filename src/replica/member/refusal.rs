@@ -1,4 +1,5 @@
-//! The backoff of a member that has refused its leader. `following/refusing.rs` explains when it does.
+//! The backoff of a member that has refused its leader. `following/refusing.rs` explains when a member refuses a
+//! leader.
 
 use std::time::Duration;
 
@@ -9,14 +10,15 @@ use crate::time::Instant;
 const RETRY_MIN: Duration = Duration::from_secs(60);
 const RETRY_MAX: Duration = Duration::from_secs(3600);
 
-/// Whether this member has refused a leader and has not followed one since. `wait` is the length of the last backoff.
+/// The backoff state of a member that has refused a leader. It lasts until the member follows a leader again. In the
+/// variants, `wait` is the length of the latest backoff.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum Refusal {
     #[default]
     None,
     /// The member does not look for a leader.
     Waiting { until: Instant, wait: Duration },
-    /// The member looks for a leader again, without a vote.
+    /// The member looks for a leader again, but does not vote.
     Retrying { wait: Duration },
 }
 
@@ -51,7 +53,7 @@ impl Refusal {
         }
     }
 
-    /// The member follows a leader again.
+    /// Clears the backoff. Call this when the member follows a leader again.
     pub(super) const fn clear(&mut self) {
         *self = Self::None;
     }

@@ -20,26 +20,28 @@ pub(super) fn install_snapshot(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded
     tracing::info!(target: "ensemble", %zxid, "installing snapshot from leader");
     let sessions = cx.core.pipeline().sessions().iter().collect();
     let source = Box::new(ImageSource::new(version, sessions).over_another_history(is_foreign));
-    // The log id is unique: each process has a random seed, and no two of its installations start at the same time.
+    // The log id is unique: each process has a random seed, and never starts two snapshot installations at the same
+    // instant.
     let log_id = foldhash::quality::FixedState::with_seed(cx.options.seed).hash_one((zxid.0, cx.now().0));
     cx.disk.install(cx.core, zxid, source, log_id);
 }
 
-/// Takes the state that the storage has reloaded after truncating the log to `zxid`.
+/// Replaces the in-memory state with `state`, which the storage reloaded after truncating the log to `zxid`.
 pub(super) fn take_truncated(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded) {
     replace_state(cx, zxid, state, DataSource::Disk);
     cx.core.room_mut().restart();
     cx.history.truncate(zxid);
     if cx.history.last_record() != zxid {
-        // The in-memory history is left over from a failed snapshot installation and does not match the log.
+        // The in-memory history does not end where the log ends, so reset it. This happens after a failed snapshot
+        // installation.
         cx.history.reset(zxid);
     }
 }
 
-/// Replaces the in-memory state, and returns the tree version to save as a snapshot. The new state may have a newer
-/// configuration in `/zookeeper/config` than the active one. This function overwrites that znode with the active
-/// configuration, but takes the returned version first. So the snapshot keeps the newer configuration, and a server
-/// that cannot save its configuration files can recover it from the snapshot on restart.
+/// Replaces the in-memory state, and returns the tree version to save as a snapshot. In the new state,
+/// `/zookeeper/config` may hold a configuration that is newer than the active one. This function creates the version
+/// before it overwrites that znode with the active configuration. The snapshot therefore keeps the newer configuration.
+/// A server that cannot save its configuration files recovers the configuration from that snapshot on restart.
 fn replace_state(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded, source: DataSource) -> Version {
     let now = cx.now();
     cx.core.pipeline_mut().install(state.tree, state.sessions, zxid, now);

@@ -5,7 +5,7 @@ use super::leading::Leading;
 use super::looking::Looking;
 use crate::replica::message::Standing;
 
-/// A member's current role, with the data that ends with it.
+/// A member's current role, with the state that is dropped when the role ends.
 pub(crate) enum Role {
     /// After startup or after leaving a role: waits for pending storage writes before starting an election.
     Settling,
@@ -18,7 +18,7 @@ pub(crate) enum Role {
 }
 
 impl Role {
-    /// Changes the role, and returns the previous one. Nothing else assigns a role.
+    /// Changes the role, and returns the previous one. All role changes go through this function.
     ///
     /// # Panics
     /// If the transition from the current role to `next` is not allowed.

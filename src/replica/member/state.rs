@@ -1,4 +1,4 @@
-//! [`Member`] owns the current role and everything that outlives it, and runs the role.
+//! [`Member`] runs the current role. It also owns all state that survives a change of role.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,7 +47,7 @@ pub(crate) struct Member {
     stats: Stats,
 }
 
-/// Events.
+/// Startup and event handling.
 impl Member {
     /// Makes the server with this `core` a member, and starts its first election.
     pub(crate) fn join(core: &mut Core, options: EnsembleOptions, seed: u64, epochs: Epochs, history: History) -> Self {
@@ -124,7 +124,8 @@ impl Member {
         }
     }
 
-    /// Handles an event of the storage or of another server. Call [`Self::drive`] after this and every other event.
+    /// Handles an event from the storage or from another server. Call [`Self::drive`] afterwards, as after any other
+    /// event.
     pub(crate) fn handle(&mut self, core: &mut Core, event: Event) {
         self.run(core, |role, cx| events::handle(role, cx, event));
     }
@@ -138,7 +139,7 @@ impl Member {
         }
     }
 
-    /// Like [`Self::run`], for work that only a leader has.
+    /// Like [`Self::run`], but does `work` only if this member is the leader.
     fn run_leader(&mut self, core: &mut Core, work: impl FnOnce(&mut Leading, &mut Context<'_>) -> Step) {
         self.run(core, |role, cx| if let Role::Leading(leading) = role { work(leading, cx) } else { Ok(()) });
     }
@@ -214,7 +215,8 @@ impl Member {
         }
     }
 
-    /// Ends an event loop turn: launches the open batch, and sends the packets that were buffered during the turn.
+    /// Ends an event loop turn: hands the open batch to the log, and sends the packets that were buffered during the
+    /// turn.
     pub(crate) fn settle(&mut self, core: &mut Core) {
         self.run_leader(core, Leading::continue_endings);
         if core.queue().len() < BATCHES_IN_FLIGHT_MAX && !core.open().is_empty() {
@@ -227,7 +229,7 @@ impl Member {
         // Read-only clients are served without a lease.
         core.publish_ready((self.standing() != Standing::ReadOnly).then(|| self.lease.until()));
         self.drive(core);
-        // All received votes have been handled, so the election may be decided without waiting for `finalizeWait`.
+        // All votes that have arrived are handled now, so the election may finish without waiting for `finalizeWait`.
         while self.election.turn_ended() {
             self.drive(core);
         }
@@ -250,7 +252,8 @@ impl Member {
     }
 }
 
-/// Queries. Those that [`Replica`](crate::replica::Replica) exposes are documented there.
+/// Methods that query the member's state. If [`Replica`](crate::replica::Replica) exposes a method, its documentation
+/// is there.
 impl Member {
     pub(super) fn leading(&self) -> Option<&Leading> {
         if let Role::Leading(leading) = &self.role { Some(leading) } else { None }
@@ -287,7 +290,7 @@ impl Member {
         self.leading().into_iter().flat_map(Leading::learners)
     }
 
-    /// The voters that have synchronized with this leader, including itself.
+    /// The number of voters that have synchronized with this leader, including the leader itself.
     pub(crate) fn synced_voters(&self) -> Option<u64> {
         let is_synced = |id| id == self.options.my_id || self.learners().any(|own| own.server == id && own.synced);
         let voters = self.configurations.active().participants();

@@ -4,7 +4,7 @@ use crate::ids::Epoch;
 use crate::replica::core::SyncKind;
 use crate::replica::message::{EnsembleReport, Standing, SyncCounts};
 
-/// The figures of [`EnsembleReport`] that outlive a role.
+/// The statistics in [`EnsembleReport`] that are kept when the member changes its role.
 #[derive(Default)]
 pub(crate) struct Stats {
     /// The epoch of the leader under which this member serves or served last.
@@ -48,7 +48,7 @@ impl Stats {
         self.syncs.revalidations += 1;
     }
 
-    /// The report of a member that has no leader. A leader or learner adds its own figures.
+    /// Builds the part of the report that is common to all roles. A leader or learner then adds its own figures.
     pub(super) const fn report(&self, standing: Standing, voters: u64, digest_mismatches: u64) -> EnsembleReport {
         EnsembleReport {
             standing,

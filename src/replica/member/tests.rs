@@ -44,11 +44,11 @@ struct World {
     next_link: u32,
     /// The servers that are up and reachable.
     up: BTreeSet<i64>,
-    /// The servers in `up` that are paused. Their events are queued.
+    /// The servers in `up` that are paused. Their events stay queued until they resume.
     paused: BTreeSet<i64>,
-    /// By server: the bytes given to its log, and the space granted.
+    /// For each server: the total bytes sent to its log, and the total log space granted to it.
     logs: BTreeMap<i64, (u64, u64)>,
-    /// Pending connection attempts. Each is retried until its leader listens.
+    /// Connection attempts that have not succeeded yet. Each is retried until the leader that it targets is listening.
     dialling: BTreeMap<i64, (DialId, i64)>,
     listening: BTreeSet<i64>,
     /// Learners that every leader disconnects at once, with the number of disconnects so far.
@@ -61,7 +61,7 @@ struct World {
     stood: BTreeMap<i64, Standing>,
     /// By server: the zxid and the session count of each requested snapshot.
     snapshots: BTreeMap<i64, Vec<(Zxid, usize)>>,
-    /// The withheld reports of a snapshot installation, if the test makes it slow.
+    /// If set, reports that a snapshot was installed are held back here, to simulate a slow installation.
     installing: Option<Vec<Event>>,
     /// Whether learners see their leader as an Apache server, which accepts no keepalives and does not wait for a
     /// snapshot installation.
@@ -72,7 +72,7 @@ struct World {
     has_apache_learners: bool,
     /// Servers that cannot save configurations.
     unsavable: BTreeSet<i64>,
-    /// Whether the configuration names the address from which members connect.
+    /// Whether looking up a member's host returns `PEER`'s address. If not, the lookup returns no address.
     has_addresses: bool,
 }
 
@@ -145,12 +145,12 @@ fn stalled(replica: &Replica) -> usize {
     member(replica).leading().map_or(0, |leading| leading.stalled_len())
 }
 
-/// The number and the bytes of the batches that wait for log space on a learner.
+/// The number and total size in bytes of the batches that wait for log space on a learner.
 fn held(replica: &Replica) -> (usize, u64) {
     if let Role::Following(following) = member(replica).role() { following.held() } else { (0, 0) }
 }
 
-/// Builds a create request. Returns its body and its shard item.
+/// Builds a create request. Returns its encoded body and the `ShardItem` with which a shard passes it to the replica.
 fn creation(session: SessionId, xid: i32, path: &str, data: &[u8]) -> (Vec<u8>, ShardItem) {
     let mut body = Vec::new();
     let create = CreateRequest { path: path.into(), data: Some(data), acl: AclList::OPEN, flags: 0, ttl_ms: -1 };
@@ -364,7 +364,7 @@ impl World {
         }
         let (_, leader, link) = self.links[&id];
         assert_eq!(self.links[&id].0, dial);
-        // Split the bytes, as a real connection may.
+        // Deliver the bytes in two parts, as a real connection may do.
         let (head, tail) = bytes.split_at(bytes.len() / 2);
         self.events.push_back((leader, Event::LinkBytes(link, head.to_vec())));
         self.events.push_back((leader, Event::LinkBytes(link, tail.to_vec())));
@@ -423,7 +423,8 @@ impl World {
         }
     }
 
-    /// The leader, server 3, processes this request while isolated and then goes down. The others elect server 2.
+    /// Isolates the leader, server 3, and lets it process the request in `bodies` and `item`. Server 3 then goes down,
+    /// and the others elect server 2.
     fn leave_behind(&mut self, bodies: Vec<u8>, item: ShardItem) {
         self.up = BTreeSet::from([3]);
         let now = self.now();
@@ -438,7 +439,8 @@ impl World {
         assert_eq!(self.standings()[1], Standing::Leading);
     }
 
-    /// Server 2 loses all its followers and steps down. Then only server 3 is left, whose log cannot be truncated.
+    /// Server 2 loses all its followers and steps down. Then only server 3 comes back, and follows server 2. Every log
+    /// truncation fails in this scenario.
     fn leave_two(&mut self) {
         self.logs_begin_late = true;
         self.up = BTreeSet::from([2]);
@@ -679,7 +681,8 @@ fn an_observer_with_a_full_disk_disconnects_before_its_backlog_grows_too_large()
     assert_eq!(world.servers[&1].published_version().digest(), world.servers[&3].published_version().digest());
 }
 
-/// Waiting records merge into a few batches, because the log's inbox is bounded.
+/// Records that wait for log space must be merged into a few batches, because the log's inbox holds only a limited
+/// number of messages.
 #[test]
 fn records_waiting_for_log_space_are_merged_into_few_batches() {
     let mut world = World::with_epochs_of("observer", u32::MAX);
@@ -772,8 +775,8 @@ fn a_large_backlog_received_during_snapshot_installation_is_accepted() {
     assert_eq!(world.servers[&1].read_pause(), Duration::ZERO);
 }
 
-/// A leader learns of client activity from its followers' ping responses. After its own pause it has no recent reports,
-/// and must not expire sessions because of that.
+/// A leader learns of client activity from its followers' ping responses. A leader that was paused has no recent
+/// responses. It must not mistake this for client inactivity and expire the sessions.
 #[test]
 fn a_leader_pause_does_not_expire_sessions_that_are_active_on_a_follower() {
     for pause in [3_000, 6_000, 8_000] {
@@ -869,8 +872,8 @@ fn a_stalled_request_of_a_moved_session_is_rejected_even_if_the_session_moves_ba
     }
 }
 
-/// ZOOKEEPER-2845: a former leader has an unacknowledged proposal in memory and in its log. Both must drop it when the
-/// server rejoins.
+/// ZOOKEEPER-2845: a former leader has an unacknowledged proposal in memory and in its log. When the server rejoins, it
+/// must remove the proposal from both places.
 #[test]
 fn zookeeper_2845_a_former_leader_drops_its_uncommitted_proposal_when_it_follows() {
     let mut world = World::new();
@@ -909,14 +912,14 @@ fn a_snapshot_replaces_an_untruncatable_log_with_only_two_servers_left() {
     assert_eq!(tree.digest(), world.servers[&2].core().pipeline().view().digest());
 }
 
-/// A log that cannot be truncated must be replaced by a snapshot even if the leader has no data. The leader must
-/// distinguish a learner that hides its history to request a snapshot from one that has no history.
+/// A learner whose log cannot be truncated needs a snapshot, even if the leader has no data. The learner requests the
+/// snapshot by hiding its history. The leader must not mistake it for a learner that has no history.
 #[test]
 fn a_snapshot_replaces_an_untruncatable_log_even_if_the_leader_is_empty() {
     let mut world = World::new();
     world.run(2_000);
     assert_eq!(world.standings()[2], Standing::Leading);
-    // The very first transaction reaches no other server.
+    // The leader logs the ensemble's very first transaction, but no other server receives it.
     world.leave_behind(Vec::new(), ShardItem::Connect(Connect::new_session(CONNECTION, 30_000)));
     world.leave_two();
 }
@@ -954,7 +957,7 @@ fn zookeeper_4541_4712_4502_a_server_does_not_vote_until_applied_records_are_dur
 }
 
 /// Any peer on the quorum port can announce a packet of the maximum length. The leader must allocate memory only for
-/// bytes that it has received, and must limit those.
+/// bytes that have actually arrived, and must also limit how many bytes it buffers.
 #[test]
 fn an_unidentified_peer_on_the_quorum_port_uses_little_memory() {
     let mut world = World::new();

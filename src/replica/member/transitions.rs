@@ -22,7 +22,7 @@ pub(super) fn start_election_if_settled(role: &mut Role, cx: &mut Context<'_>) -
     if !is_settled || cx.full_disk.abstains_until().is_some() || cx.refusal.waits_until().is_some() {
         return false;
     }
-    // The configurations must be durable too.
+    // Like the log, the ensemble configurations must be durable before the election starts.
     cx.configurations.retry_failed_save(cx.core);
     if cx.configurations.is_saving() {
         return false;
@@ -40,7 +40,8 @@ pub(super) fn take_role(role: &mut Role, cx: &mut Context<'_>, outcome: &Outcome
     cx.disk.begin_role();
     doubt::update_mark_after_election(cx, outcome);
     cx.handover.note_outcome(outcome, cx.options.my_id);
-    // A member that has refused a leader must not help to establish an epoch. Requesting a snapshot ensures that.
+    // A member that has refused a leader must not help to establish an epoch. It therefore requests a snapshot, because
+    // the leader does not count a learner that requests one.
     let want_snapshot = cx.handover.take_snapshot_request() || cx.refusal.has_refused();
     let (options, zxid) = (zab_options(cx, outcome, want_snapshot), cx.core.log_end());
     role.enter(if outcome.role == ServerState::Leading {
@@ -94,7 +95,7 @@ pub(super) fn step_down(role: &mut Role, cx: &mut Context<'_>, decision: StepDow
     if had_clients {
         cx.core.announce(Standing::Looking);
     }
-    // With a full disk, a voter sits out the next election unless a leader is designated.
+    // A voter with a full disk sits out the next election. There is no election if a successor is already designated.
     let would_vote = cx.configurations.active().is_participant(cx.options.my_id) && cx.handover.designated().is_none();
     if would_vote && cx.full_disk.abstain_if_log_is_full(cx.now(), cx.options) {
         cx.election.abstain();

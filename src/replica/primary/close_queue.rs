@@ -17,7 +17,8 @@ pub(crate) enum Asker {
     Learner(i32),
 }
 
-/// The sessions that wait for their next closing transaction.
+/// The queue of sessions that are being closed. Closing a session can take several transactions, and each session here
+/// waits for its next one.
 #[derive(Default)]
 pub(crate) struct Endings {
     line: VecDeque<SessionId>,
@@ -32,7 +33,8 @@ pub(crate) struct Endings {
     /// The cutoff time for expiry. Sessions that had timed out by then are expired one at a time. A session survives if
     /// its client becomes active before the server gets to it.
     due: Instant,
-    /// The log had no space for the last session tried. Retry when there is more space, or at the next tick.
+    /// Whether the last attempt to close a session failed for lack of log space. The next attempt follows when there is
+    /// more space, or at the next tick.
     waits_for_room: bool,
 }
 
@@ -50,15 +52,16 @@ impl Endings {
         self.client(session) == Some(connection)
     }
 
-    /// Whether no close request is pending and no session is partly closed. The second condition matters for a
-    /// downgrade: an earlier release of this server would keep a partly closed session alive.
+    /// Whether no `closeSession` request is waiting and no session is partly closed. Partly closed sessions matter for
+    /// a downgrade, because an earlier release of this server would keep them alive.
     pub(crate) fn is_drained(&self, sessions: &Sessions) -> bool {
         self.askers.is_empty() && !self.line.iter().any(|session| sessions.is_ending(*session))
     }
 
-    /// Decides whether a session with this many `ephemerals` may be closed at once, without queueing, and if so counts
-    /// them. Such closes may together delete `budget` ephemerals. The count restarts when the first of these closes is
-    /// published. `last` is the zxid of the newest transaction, and `published` is the newest zxid that clients see.
+    /// Returns whether a session with this many `ephemerals` may bypass the queue and close at once. If so, its
+    /// ephemerals count against `budget`, which limits the total for all sessions that bypass the queue. The total is
+    /// reset once the first of the counted closes has been published. `last` is the zxid of the newest transaction, and
+    /// `published` is the newest zxid that clients see.
     pub(super) fn spend(&mut self, ephemerals: usize, budget: usize, last: Zxid, published: Zxid) -> bool {
         if self.spent == 0 || published > self.spent_after {
             (self.spent, self.spent_after) = (ephemerals, last);
@@ -105,7 +108,7 @@ impl Endings {
         self.line.push_back(session);
     }
 
-    /// Starts the expiry of the sessions that have timed out at `now`.
+    /// Sets the cutoff for `expire_next`, which will return the sessions that have timed out by `now`.
     pub(super) const fn set_due(&mut self, now: Instant) {
         self.due = now;
     }
@@ -122,8 +125,8 @@ impl Endings {
         }
     }
 
-    /// Whether the next group of closing transactions may be created. That requires that the previous group is
-    /// published, and that it did not run out of log space.
+    /// Whether the next group of closeSession transactions may be created. The previous group must be published, and
+    /// must not have run out of log space.
     pub(super) fn is_ready(&self, published: Zxid) -> bool {
         !self.waits_for_room && self.last <= published
     }
@@ -132,7 +135,7 @@ impl Endings {
         self.last = zxid;
     }
 
-    /// Records whether the log had space for the last session tried.
+    /// Records whether the log had space for the last attempt to close a session.
     pub(super) const fn note_room(&mut self, has_room: bool) {
         self.waits_for_room = !has_room;
     }

@@ -1,10 +1,11 @@
-//! Session expiry, and sessions whose end takes several transactions.
+//! Session expiry, and sessions that take several transactions to close.
 //!
-//! Sessions are closed in *turns*. One turn deletes at most as many ephemerals as a single transaction may delete. The
-//! next turn starts when this turn's transactions are published. So other requests run in between, and the shards do
-//! not lag far behind. A session with too many ephemerals for one turn waits in a queue between its turns, so that it
-//! does not delay other sessions. A `closeSession` for a smaller session normally bypasses the queue. But once such
-//! requests have together deleted one turn's worth of ephemerals, further ones are queued too.
+//! Sessions are closed in steps, which this module calls *turns*. One turn deletes at most as many ephemerals as a
+//! single transaction may delete. The next turn starts when this turn's transactions are published. So other requests
+//! run in between, and the shards do not lag far behind. A session with too many ephemerals for one turn waits in a
+//! queue between its turns, so that it does not delay other sessions. A `closeSession` for a session with fewer
+//! ephemerals normally bypasses the queue. Once such requests have together deleted as many ephemerals as one turn
+//! allows, further `closeSession` requests are queued too.
 
 use super::close_queue::Asker;
 use super::{Primary, has_room_for_session, transact_unanswered};
@@ -26,8 +27,9 @@ pub(super) fn expire_sessions<P: Primary>(primary: &mut P, core: &mut Core) -> R
     continue_endings(primary, core)
 }
 
-/// Queues a close request if it needs several transactions. Also queues it if recent closes have together deleted as
-/// many ephemerals as one transaction may delete. Returns whether the request was queued.
+/// Queues a request to close a session if the close needs several transactions. To limit bursts of deletions, it also
+/// queues the request if recent closes have together deleted as many ephemerals as one transaction may delete. Returns
+/// whether the request was queued.
 pub(crate) fn defer_end(primary: &mut impl Primary, core: &mut Core, session: SessionId, asker: Asker) -> bool {
     let pipeline = core.pipeline();
     let is_known = pipeline.sessions().timeout_ms(session).is_some();
@@ -44,13 +46,14 @@ pub(crate) fn defer_end(primary: &mut impl Primary, core: &mut Core, session: Se
     true
 }
 
-/// Whether closing a session with many ephemerals may currently be split into several transactions. It may not on a
-/// full disk, where the log has space for at most one record.
+/// Whether closing a session with many ephemerals may currently be split into several transactions. Splitting is not
+/// allowed on a full disk, because the log then has space for at most one record.
 fn takes_steps(primary: &impl Primary, core: &Core) -> bool {
     !core.room().is_disk_full() && primary.can_end_in_steps()
 }
 
-/// Creates the next group of transactions that close sessions (one *turn*), if the previous group is published.
+/// Creates the next group of transactions that close sessions. Does nothing until the previous group is published. The
+/// module documentation calls such a group a *turn*.
 pub(crate) fn continue_endings<P: Primary>(primary: &mut P, core: &mut Core) -> Result<(), P::Stop> {
     if !primary.endings().is_ready(core.published().zxid()) {
         return Ok(());
@@ -63,7 +66,7 @@ pub(crate) fn continue_endings<P: Primary>(primary: &mut P, core: &mut Core) -> 
         in_line = in_line.saturating_sub(1);
         let Some(session) = next else { break };
         if !primary.prepare_to_append(core)? {
-            // This server may no longer create transactions. The next leader will close the session.
+            // This server is no longer allowed to create transactions. The next leader will close the session.
             break;
         }
         let len = if takes_steps(primary, core) {
@@ -127,8 +130,8 @@ fn continue_end(primary: &mut impl Primary, core: &mut Core, session: SessionId)
     primary.on_ending(core, session);
 }
 
-/// Creates a closing transaction with `make`. Closes the session's connection unless it is `client`, which still waits
-/// for its response.
+/// Calls `make` to create a transaction that closes a session. Also closes the session's connection, unless that
+/// connection is `client`. The `client` connection stays open because it still waits for its response.
 fn transact_end(
     primary: &mut impl Primary,
     core: &mut Core,

@@ -24,8 +24,8 @@ pub(crate) trait Primary {
     /// The error that makes the server give up its role. A function that receives this error must return it at once.
     type Stop;
 
-    /// Call this before each transaction. Launches the open batch if it is full. Returns whether this server may create
-    /// transactions now.
+    /// Call this before each transaction. Submits the open batch to the log if the batch is full. Returns whether this
+    /// server may create transactions now.
     fn prepare_to_append(&mut self, core: &mut Core) -> Result<bool, Self::Stop>;
 
     /// The sessions being closed.
@@ -39,21 +39,21 @@ pub(crate) trait Primary {
         true
     }
 
-    /// A record joins the open batch.
+    /// Called for each record that is added to the open batch.
     fn on_record(&mut self, _zxid: Zxid, _record: &[u8]) {}
 
-    /// A local client's `sync` joins the open batch.
+    /// Called when a local client's `sync` joins the open batch.
     fn on_sync(&mut self, _core: &mut Core) {}
 
-    /// A session is resumed on a local connection. The response is not queued yet.
+    /// Called when a session is resumed on a local connection, before the response is queued.
     fn on_resumed(&mut self, _core: &mut Core, _session: SessionId, _at: ConnectionId, _previous: Option<Owner>) {}
 
-    /// A session was closed, or one step of its close was performed.
+    /// Called after a session was closed, and after each step of a close that takes several transactions.
     fn on_ending(&mut self, _core: &mut Core, _session: SessionId) {}
 }
 
-/// Lets the pipeline make a transaction, and adds its record to the open batch. The response frame is left for the
-/// caller.
+/// Lets the pipeline create a transaction, and adds its record to the open batch. The caller must handle the response
+/// frame.
 fn transact(
     primary: &mut impl Primary,
     core: &mut Core,

@@ -1,4 +1,4 @@
-//! Transactions that no client asks for.
+//! Transactions that the primary creates on its own, without a client request.
 
 use super::ending::expire_sessions;
 use super::{Primary, has_room_for_session, transact_unanswered};

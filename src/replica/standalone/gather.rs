@@ -5,11 +5,11 @@
 //! that were just answered write again in less time than a sync takes, waiting for them is faster. One sync then serves
 //! both groups, and the device does half the work.
 //!
-//! So the next batch is held until it has gained as many records as the previous batch had. The delay is capped at 80%
-//! of the previous batch's duration, because waiting for a whole sync gains nothing. Holding is a prediction that the
-//! clients will write again in time. The prediction fails if the clients pause between requests, send at a fixed rate,
-//! or send more requests than the cores can handle during the delay. After failed predictions, batches are held less
-//! and less often, down to one in [`SKIP_MAX`].
+//! So the replica holds (delays) the next batch until it has gained as many records as the previous batch had. The
+//! delay is at most 80% of the time that the previous batch took, because waiting for a whole sync gains nothing.
+//! Holding helps only if the clients write again in time. They do not if they pause between requests, send at a fixed
+//! rate, or send more requests than the cores can handle during the delay. When holding keeps failing, the replica
+//! holds fewer and fewer batches, down to one in [`SKIP_MAX`].
 //!
 //! Large batches are not held. Under such a load the CPU cores are busy, and it is faster to let the disk sync one
 //! batch while they prepare the next.
@@ -23,29 +23,30 @@ use crate::time::Instant;
 
 /// The longest time for which a batch is held, however slow the disk is.
 const HOLD_MAX: Duration = Duration::from_micros(500);
-/// A batch is held only if it is expected to reach at most this many records, because holding larger batches lowers
-/// throughput. With 8 clients, holding a batch so that all clients share one disk sync gave the same throughput as two
-/// syncs without holding. With 100 clients, holding lowered throughput by 10%.
+/// A batch is delayed only if it is expected to reach at most this many records, because delaying larger batches lowers
+/// throughput. With 8 clients, one shared sync after a delay gave the same throughput as two syncs without a delay.
+/// With 100 clients, the delay lowered throughput by 10%.
 const RECORDS_MAX: u64 = 16;
-/// The limit of the backoff. If a held batch does not receive its expected writes, at most this many later batches are
-/// launched without a delay.
+/// The maximum backoff, in batches. If a held batch does not receive its expected writes, at most this many later
+/// batches are written without a delay.
 const SKIP_MAX: u32 = 512;
-/// The backoff is the number of batches that skip the delay after a failed attempt. It is halved after this many held
-/// batches in a row have received their expected writes in time. One success is not enough, because holding costs more
-/// than it gains if every second attempt fails. For example, take two clients. After each response, one pauses for
-/// slightly less than a disk sync takes, and the other for slightly more. Halving the backoff after every success would
-/// cost them 20% of their throughput.
+/// The backoff is halved after this many held batches in a row have received their expected writes in time. (The
+/// backoff is the number of batches that are not held after a failed prediction.) One success is not enough, because
+/// holding costs more than it gains if every second prediction fails. For example, suppose that one client pauses
+/// between writes for slightly less than a disk sync takes, and a second client for slightly more. Halving the backoff
+/// after every success would cost these clients 20% of their throughput.
 const TRUE_IN_A_ROW: u32 = 3;
 
 /// Decides whether to delay the next batch.
 #[derive(Debug, Default)]
 pub(super) struct Gathering {
-    /// Record count and duration of the batch that just became durable. `holds` consumes it.
+    /// The record count and duration of the batch that just became durable. The next call to `holds` reads and clears
+    /// them.
     answered: Option<(u64, Duration)>,
     hold: Option<Hold>,
     /// Remaining batches that skip the delay.
     skip: u32,
-    /// The value of `skip` after the next failed prediction.
+    /// The value that `skip` gets the next time that a batch is delayed but the clients do not write again in time.
     skip_next: u32,
     /// Correct predictions since the last failure or the last halving of the backoff.
     came_true: u32,
@@ -56,7 +57,7 @@ pub(super) struct Gathering {
 struct Hold {
     records: u64,
     until: Instant,
-    /// Whether a write is already waiting because of this hold. Only then is a timer needed.
+    /// Whether this hold has already delayed a write. A timer is needed only in that case.
     is_felt: bool,
 }
 
@@ -98,7 +99,7 @@ impl Gathering {
         false
     }
 
-    /// Cancels the delay and its timer when the batch is launched.
+    /// Cancels the delay and its timer. Called when the batch is submitted for writing.
     pub(super) fn release(&mut self) {
         self.hold = None;
     }
@@ -115,8 +116,8 @@ mod tests {
 
     const SYNC: Duration = Duration::from_micros(150);
 
-    /// Simulates clients that write again `turnarounds` microseconds after each response, until `end`. Returns the
-    /// numbers of durable writes and of batches.
+    /// Simulates one client per entry of `turnarounds`, until `end`. Each client writes again that many microseconds
+    /// after its response. Returns the number of durable writes and the number of batches.
     fn run(gathering: &mut Gathering, turnarounds: &[u64], end: Instant) -> (usize, usize) {
         let mut next_write: Vec<_> = turnarounds.iter().map(|&micros| Instant(micros)).collect();
         let (mut now, mut batches, mut written) = (Instant(0), 0, 0);
@@ -155,7 +156,8 @@ mod tests {
         }
     }
 
-    /// Holding a batch for writes that do not arrive in time must cost little throughput, whatever the clients' timing.
+    /// A batch may be delayed for writes that then do not arrive in time. This must cost little throughput, regardless
+    /// of the clients' timing.
     #[test]
     fn holding_batches_costs_little_throughput_for_any_client_timing() {
         let end = Instant(2_000_000);

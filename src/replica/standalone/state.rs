@@ -1,4 +1,4 @@
-//! The events of a standalone server.
+//! The state of a standalone server, and how it handles events.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -19,7 +19,8 @@ use crate::zab::KeyPlan;
 #[derive(Default)]
 pub(crate) struct Standalone {
     gathering: Gathering,
-    /// Requests that wait for log space, in arrival order, each with the bodies of its shard batch.
+    /// Requests that wait for log space, in arrival order. Each is stored with the buffer that holds its body. Requests
+    /// that a shard sent together share that buffer.
     stalled: VecDeque<(Arc<Vec<u8>>, ClientRequest)>,
     endings: Endings,
 }
@@ -69,7 +70,8 @@ impl Standalone {
                     return;
                 }
                 if connect.session != SessionId::NONE && connect.password.is_some() {
-                    // Withdraw an unusable session key first, so that the password check and the tree agree on the key.
+                    // If this server cannot use the tree's session password key, withdraw the key first. The password
+                    // check and the tree then agree on whether a key is in use.
                     let Ok(()) = self.update_key(core);
                 }
                 primary::handle_connect(self, core, connect);
@@ -90,7 +92,8 @@ impl Standalone {
         let Ok(()) = primary::maintain(self, core);
     }
 
-    /// Ends an event loop turn. Launches the open batch if no batch is in flight and no more writes are expected soon.
+    /// Ends an event loop turn. Hands the open batch to the log if no batch is in flight and no more writes are
+    /// expected soon.
     pub(crate) fn settle(&mut self, core: &mut Core) {
         let Ok(()) = primary::continue_endings(self, core);
         if core.queue().is_empty()

@@ -108,8 +108,8 @@ fn an_active_session_stays_alive_while_writes_wait_for_the_log() {
     assert!(!replica.core().pipeline().sessions().is_live(session), "a silent session expires");
 }
 
-/// A connection whose session has ended must be closed, no matter why it stayed open. Its client believes that it still
-/// holds its locks.
+/// A connection whose session has ended must be closed, no matter why it stayed open. Otherwise its client would
+/// believe that it still holds its locks.
 #[test]
 fn a_connection_that_lost_its_session_is_closed_on_client_activity() {
     let mut replica = replica();
@@ -153,8 +153,8 @@ fn queue_latency_ends_at_batch_launch_and_apply_latency_at_publication() {
         Some(_) => panic!("expected an append, got another action"),
         None => panic!("expected an append, got no action"),
     };
-    // The first write is launched at once. The second write reaches the replica one second after its shard sent it. It
-    // waits until the first is durable, and then briefly in case the first client writes again.
+    // The first write goes to the log at once. The second write reaches the replica one second after its shard sent it.
+    // That write waits until the first is durable. It is then delayed briefly, in case the first client writes again.
     replica.handle(at(10), write(1, at(10).instant));
     replica.settle(at(10));
     let first = append(&mut replica);
@@ -256,7 +256,7 @@ fn with_ephemerals(count: usize) -> (Replica, Log, SessionId) {
     let mut log = Log { admit_through: 0, given: 0 };
     log.room(&mut replica, at(0), 1 << 40, false);
     let session = open_session(&mut replica);
-    // Skip the log space that opening the session used.
+    // Treat the log space for opening the session as already used.
     log.given = replica.core().room().given();
     for number in 0..count {
         let path = format!("/{}-{number:06}", "e".repeat(200));
@@ -281,7 +281,7 @@ fn closing_a_session_with_many_ephemerals_waits_for_log_space_for_the_whole_reco
     assert_eq!(replica.published_version().ephemerals(session).count(), 0);
 }
 
-/// The same space check applies to expired sessions.
+/// Closing an expired session also waits until the log has space for its closeSession record.
 #[test]
 fn expired_sessions_are_closed_as_log_space_becomes_available() {
     let (mut replica, mut log, session) = with_ephemerals(1000);

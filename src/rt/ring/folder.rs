@@ -19,14 +19,14 @@ pub const LOCK_FILE: &str = ".zoo-server.lock";
 /// Options of a [`Ring`](super::Ring).
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Try O_DIRECT first.
+    /// Whether to try O_DIRECT before falling back to buffered I/O.
     pub direct: bool,
     /// How writes are made durable; `None` chooses by device.
     pub durability: Option<Durability>,
     /// How long [`Disk::wait`](crate::storage::disk::Disk::wait) polls before it sleeps. Spinning takes a whole core,
     /// so use it only if one is free.
     pub spin: Duration,
-    /// Where snapshots and epochs are kept, if not beside the log.
+    /// The folder for snapshots and epochs. With `None`, they are kept in the log's folder.
     pub snapshot_folder: Option<PathBuf>,
 }
 
@@ -39,14 +39,15 @@ impl Default for Options {
 /// How a write is made durable. See the documentation of `rt::ring`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// RWF_DSYNC on the write.
+    /// The write carries the flag `RWF_DSYNC`, so it needs no separate sync.
     WriteThrough,
-    /// The write, then fdatasync.
+    /// A plain write, followed by fdatasync.
     WriteThenSync,
 }
 
 impl Durability {
-    /// Chooses the method for a block device (st_dev), based on sysfs.
+    /// Chooses how to make writes durable on the block device with this number (`st_dev`). Reads the device's
+    /// properties from sysfs.
     pub(super) fn of_device(device: u64) -> Self {
         let device = Path::new("/sys/dev/block").join(format!("{}:{}", libc::major(device), libc::minor(device)));
         let Ok(device) = device.canonicalize() else { return Self::WriteThenSync };
@@ -75,7 +76,7 @@ pub enum OpenError {
     /// The folder cannot be created, read or written.
     #[error("the data folder {folder}: {action} failed: {source}", folder = folder.display())]
     Folder {
-        /// The folder.
+        /// The path of the data folder.
         folder: PathBuf,
         /// The operation that failed.
         action: &'static str,
@@ -98,9 +99,9 @@ pub enum OpenError {
     #[error("the data folder {folder}: a block that was written and synced read back different at byte {at}: this disk \
              cannot be trusted", folder = folder.display())]
     Rotten {
-        /// The folder.
+        /// The path of the data folder.
         folder: PathBuf,
-        /// First byte that differs.
+        /// The offset of the first byte that differs from what was written.
         at: usize,
     },
 }
@@ -111,9 +112,9 @@ pub(super) struct LockedFolder {
     pub(super) directory: File,
     pub(super) direct: bool,
     pub(super) durability: Durability,
-    /// Directory entries have changed since the last sync.
+    /// Whether directory entries have changed since the last sync.
     pub(super) is_changed: bool,
-    /// Held for as long as the ring lives.
+    /// The lock on the folder. It is held until the ring is dropped.
     lock: File,
 }
 

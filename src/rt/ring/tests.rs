@@ -137,7 +137,7 @@ fn snapshots_are_stored_in_the_snapshot_folder_if_one_is_configured() {
     // Two paths to the same folder count as one folder.
     let twice = Options { snapshot_folder: Some(log.path().join(".")), ..Options::default() };
     assert_eq!(Ring::open(log.path(), &twice).expect("opens").folders.len(), 1);
-    // Files that the operator left in the wrong folder are not ignored.
+    // Opening fails if the operator left a file in the wrong folder.
     let error =
         Ring::open(data.path(), &Options { snapshot_folder: Some(log.path().to_owned()), ..Options::default() });
     let error = error.err().expect("refused").to_string();

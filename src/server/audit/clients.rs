@@ -14,10 +14,10 @@ use super::record::Client;
 use crate::replica::message::{ConnectionId, Write};
 use crate::wire::acl::Id;
 
-/// Maximum length of the names that every line repeats.
+/// Maximum length of the list of user names that is repeated in each audit line of a connection.
 pub(super) const REPEATED_BYTES_MAX: usize = 512;
 
-/// Ends a list that omits names.
+/// Appended to a list of user names to show that some names were left out.
 const OMITTED: &str = "...";
 
 /// Remembers which user names were already logged. For each connection slot (shard and slot number), the map holds the
@@ -33,17 +33,20 @@ struct Known {
     client: Arc<Client>,
 }
 
-/// The sender of a request.
+/// The sender of a request, as the audit log shows it.
 pub(super) struct Sender {
-    /// The client as the request's first line shows it, including all names that were not logged before.
+    /// The client's description for the request's first audit line. It includes all user names that were not logged
+    /// before.
     pub(super) first: Arc<Client>,
-    /// The client as the further lines of a `multi` show it, with the short list of names.
+    /// The client's description for the second and later audit lines of a `multi`. It lists only the user names that
+    /// fit into `REPEATED_BYTES_MAX`.
     pub(super) further: Arc<Client>,
 }
 
 impl Sender {
-    /// Describes the sender of a request that may produce no audit line. This does not mark the client's new names as
-    /// logged. If it did, and the request produced no line, those names might never appear in the log.
+    /// Describes the sender of a request that might not produce an audit line. The client's new user names are
+    /// therefore not marked as logged. If they were, and the request produced no line, they might never appear in the
+    /// log.
     pub(super) fn abbreviated(write: &Write) -> Self {
         Self::repeating(describe(write, |_| false))
     }

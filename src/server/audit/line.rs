@@ -1,7 +1,7 @@
 //! Formats a record as one line.
 //!
-//! Clients choose their user names, paths and ACL ids. Apache writes them verbatim, so a tab or a newline in them forges
-//! a field or a line. Here such characters are escaped.
+//! Clients choose their user names, paths and ACL ids. Apache writes these verbatim, so a client can forge a field or a
+//! line with a tab or a newline. This module escapes such characters.
 
 use std::fmt::Write as _;
 
@@ -25,12 +25,13 @@ const PERMISSIONS: [(Perms, char); 5] =
 pub enum Format {
     /// Time and level, then Apache's `key=value` fields, separated by tabs.
     Text,
-    /// One JSON object per line, with the same fields.
+    /// One JSON object per line, with the same fields as the text format.
     Json,
 }
 
 impl Format {
-    /// Appends a record and a newline. `server_user` is the user of the server's own operations.
+    /// Appends a record and a newline. `server_user` is the user name that is logged for operations of the server
+    /// itself.
     pub(super) fn append(self, record: &Record, server_user: &str, out: &mut String) {
         let Record { time, actor, operation, outcome } = record;
         let (time, level) = (iso_time(*time), if *outcome == Outcome::Failure { "ERROR" } else { "INFO" });
@@ -115,7 +116,7 @@ const fn znode_type(mode: CreateMode) -> &'static str {
     }
 }
 
-/// As in Apache's `ZKUtil.aclToString`, nothing separates the entries.
+/// Formats an ACL for the audit log. As in Apache's `ZKUtil.aclToString`, there is no separator between the entries.
 fn acl_text(acl: &AclList<'_>) -> String {
     let mut text = String::new();
     for entry in acl.iter() {

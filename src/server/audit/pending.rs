@@ -20,20 +20,20 @@ use crate::wire::op::OpCode;
 /// A connection's requests are abandoned if none of them is answered for this long.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Maximum total size of the pending requests. Beyond it, the requests of the connections with the most pending bytes
-/// are abandoned.
+/// Maximum total size of the requests that wait for their responses. Above this limit, the connections with the largest
+/// backlogs have their requests abandoned.
 pub(super) const BYTES_MAX: usize = 128 << 20;
 
 /// A request that the replica has received.
 pub(super) struct Request {
     pub(super) xid: Xid,
     pub(super) op: OpCode,
-    /// `None` for an unaudited request such as `sync`. Such a request is still tracked, so that its response is not
-    /// mistaken for the response to an audited request.
+    /// The data for the request's audit lines, or `None` for an unaudited request such as `sync`. Such a request is
+    /// still tracked, so that its response is not mistaken for the response to an audited request.
     pub(super) audited: Option<Audited>,
 }
 
-/// The contents of a request's lines, except for the result.
+/// Everything that the audit log needs about a request, except its time and result.
 pub(super) struct Audited {
     pub(super) sender: Sender,
     pub(super) operations: Operations,
@@ -68,11 +68,12 @@ struct Backlog {
     abandoned: usize,
     requests: VecDeque<Request>,
     bytes: usize,
-    /// When the connection last made progress.
+    /// The start of the current wait for a response. It is reset by each response, by a request that enters the empty
+    /// queue, and when the requests are abandoned.
     since: Instant,
 }
 
-/// See the module documentation.
+/// The requests that wait for their responses, grouped by connection.
 #[derive(Default)]
 pub(super) struct Pending {
     backlogs: HashMap<ConnectionId, Backlog>,
@@ -91,7 +92,8 @@ impl Pending {
         self.bytes += bytes;
     }
 
-    /// Removes the request that a response belongs to. `None` if it was abandoned.
+    /// Removes and returns the request that a response belongs to. Returns `None` if the audit log no longer tracks
+    /// that request.
     pub(super) fn answer(&mut self, connection: ConnectionId, xid: Xid, now: Instant) -> Option<Request> {
         let backlog = self.backlogs.get_mut(&connection)?;
         backlog.since = now;
@@ -121,9 +123,9 @@ impl Pending {
         self.abandon(now, is_overdue)
     }
 
-    /// If the pending requests exceed [`BYTES_MAX`], abandons those of the connections with the most pending bytes.
-    /// This is expensive, because it visits every connection. So it frees at least half of the pending bytes, to avoid
-    /// running again soon.
+    /// If the pending requests exceed [`BYTES_MAX`], abandons all requests of the connections with the most pending
+    /// bytes. This is expensive, because it visits every connection. So each run frees at least half of the pending
+    /// bytes, which delays the next run.
     pub(super) fn abandon_excess(&mut self, now: Instant) -> Vec<Audited> {
         if self.bytes <= BYTES_MAX {
             return Vec::new();

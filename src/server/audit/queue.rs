@@ -15,7 +15,8 @@ use foldhash::HashMap;
 use super::record::{Actor, Record};
 use crate::ids::SessionId;
 
-/// Connects the server to the writer of an [`AuditLog`](super::AuditLog). No thread does I/O while it holds the lock.
+/// The queue that passes records from the server to the writer thread of an [`AuditLog`](super::AuditLog). No thread
+/// does I/O while it holds the queue's lock.
 #[derive(Debug)]
 pub struct Queue {
     bytes_max: usize,
@@ -38,13 +39,13 @@ enum Phase {
     #[default]
     Starting,
     Open,
-    /// The last record has been added.
+    /// No more records will be added.
     Closed,
     /// The writer has finished.
     Flushed,
 }
 
-/// Numbers of records since the server started.
+/// How many audit records were accepted, written and dropped since the server started.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Counts {
     pub(super) accepted: u64,
@@ -65,7 +66,8 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// Adds a record if it is within the shares of its address and its session. Returns whether it was added.
+    /// Adds a record, unless its client address or its session would exceed the permitted share of the queue. Returns
+    /// whether the record was added.
     fn admit(&mut self, record: Record, bytes_max: usize) -> bool {
         let (network, session) = match &record.actor {
             Actor::Client(client) => (client.address.map(network_of), client.session),
@@ -127,12 +129,12 @@ impl Queue {
         }
     }
 
-    /// Releases the records to the writer, with `first` before all others.
+    /// Lets the writer start taking records. `first` is inserted before the records that are already queued.
     pub(super) fn open(&self, first: Record) {
         self.advance(Phase::Open, |records| records.insert(0, first));
     }
 
-    /// Adds the last record, even if the queue is full.
+    /// Closes the queue and adds `last` as its final record, even if the queue is full.
     pub(super) fn close(&self, last: Record) {
         self.advance(Phase::Closed, |records| records.push(last));
     }

@@ -8,7 +8,7 @@ use crate::time::WallTime;
 use crate::wire::acl::AclList;
 use crate::wire::create_mode::CreateMode;
 
-/// One line, not yet formatted.
+/// One line of the audit log, not yet formatted.
 #[derive(Debug)]
 pub(super) struct Record {
     pub(super) time: WallTime,
@@ -18,7 +18,7 @@ pub(super) struct Record {
 }
 
 impl Record {
-    /// The memory that the record keeps allocated.
+    /// The memory that the record occupies, in bytes, including its heap allocations.
     pub(super) fn bytes(&self) -> usize {
         let client = if let Actor::Client(client) = &self.actor { client.users.len() } else { 0 };
         size_of::<Self>() + client + self.operation.heap_bytes()
@@ -29,15 +29,15 @@ impl Record {
 #[derive(Debug)]
 pub(super) enum Actor {
     Client(Arc<Client>),
-    /// The server, when it deletes the ephemeral znodes of this ended session.
+    /// The server, when it deletes the ephemeral znodes of a session that has ended. The field is that session's id.
     SessionEnd(SessionId),
     Server,
 }
 
-/// A client, as a line describes it.
+/// The details of a client that appear in an audit log line.
 #[derive(Debug)]
 pub(super) struct Client {
-    /// [`SessionId::NONE`] for a client of the admin port.
+    /// The client's session, or [`SessionId::NONE`] for a client of the admin port.
     pub(super) session: SessionId,
     pub(super) address: Option<IpAddr>,
     /// Its user names, separated by commas.
@@ -62,12 +62,13 @@ pub(super) enum Operation {
     Admin(&'static str),
     ServerStart,
     ServerStop,
-    /// This many records are missing before this line.
+    /// The number of audit records that were dropped before this line.
     Dropped(u64),
 }
 
 impl Operation {
-    /// The name from Apache's `AuditConstants`. Apache has no line for admin commands or dropped records.
+    /// The operation's name in the audit log, from Apache's `AuditConstants`. The names for admin commands and dropped
+    /// records are specific to this server, because Apache does not log those events.
     pub(super) const fn name(&self) -> &'static str {
         match self {
             Self::Create { .. } => "create",
@@ -101,7 +102,7 @@ impl Operation {
     }
 }
 
-/// The field `result`.
+/// The outcome of an operation, as shown in the `result` field of its audit line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Outcome {
     Success,

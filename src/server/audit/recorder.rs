@@ -1,4 +1,4 @@
-//! Turns the requests that the replica receives, and the batches that it publishes, into records.
+//! Creates audit records from the requests that the replica receives and the batches that it publishes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::wire::jute::Reader;
 /// The interval between checks for overdue requests and dropped records.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The capacity, in records, that the buffers keep after a burst.
+/// The capacity, in records, to which the buffers shrink after a burst.
 const RECORDS_KEPT: usize = 4096;
 
 /// Size of a frame's length prefix.
@@ -39,7 +39,7 @@ pub(in crate::server) struct Recorder {
     /// When this turn began.
     now: Now,
     next_check: Instant,
-    /// The number of dropped records in the last warning.
+    /// The total number of dropped records that the last warning reported.
     warned_of: u64,
 }
 
@@ -106,7 +106,8 @@ impl Recorder {
         }
     }
 
-    /// The server's role has ended, so it will not answer the pending requests.
+    /// Records all unanswered requests as abandoned. Called when the server's role ends, because it will not answer
+    /// them anymore.
     pub(in crate::server) fn role_ended(&mut self) {
         let all = self.pending.abandon_all(self.now.instant);
         self.record_abandoned(all);

@@ -11,7 +11,7 @@ use crate::wire::op::OpCode;
 use crate::wire::request::{CreateRequest, SetAclRequest};
 use crate::wire::stat::Stat;
 
-/// The operations of one request. Each becomes a line.
+/// The operations of one request. Each operation becomes one line of the audit log.
 pub(super) type Operations = SmallVec<[Operation; 1]>;
 
 /// The operations that a request asks for. `None` if such requests are not audited.
@@ -72,7 +72,8 @@ pub(super) fn conclude(op: OpCode, operations: &mut Operations, header: ReplyHea
     }
 }
 
-/// Returns whether the `multi` succeeded.
+/// Copies the paths of the created znodes from the `results` of a `multi` into `operations`. Returns whether the
+/// `multi` succeeded.
 fn read_multi_results(operations: &mut Operations, results: &mut Reader<'_>) -> Result<bool, DecodeError> {
     let mut paths = created_paths(operations);
     loop {

@@ -1,4 +1,5 @@
-//! Cases that a real server cannot produce on demand. `tests/admin/audit.py` compares the lines with Apache's.
+//! Tests audit log cases that a real server cannot produce on demand. `tests/admin/audit.py` compares a real server's
+//! audit lines with Apache's.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -169,7 +170,7 @@ fn each_name_of_a_long_list_appears_once() {
     for letter in ["a", "b"] {
         identities.push(Id::new("digest", name(letter) + ":hash"));
         rig.identities = identities.clone().into();
-        // An empty `multi` produces no audit line, so the new name must not be marked as logged yet.
+        // An empty `multi` produces no audit line, so the user name added above must not be marked as logged yet.
         rig.send(CONNECTION, OpCode::MULTI, empty_multi.clone());
         rig.delete(CONNECTION, "/");
         rig.delete(CONNECTION, "/");
@@ -197,7 +198,7 @@ fn a_flood_leaves_room_for_other_sessions_and_addresses() {
     assert!(counts.accepted as usize * record("", 1, "/a").bytes() <= 1 << 20);
 }
 
-/// Takes a few bytes per write, and fails once in the middle of a line.
+/// An output that accepts only a few bytes per write, and fails once in the middle of a line.
 struct UnreliableOutput {
     bytes: Arc<Mutex<Vec<u8>>>,
     writes: usize,

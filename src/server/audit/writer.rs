@@ -33,7 +33,8 @@ const CHUNK_BYTES: usize = libc::PIPE_BUF;
 pub struct Options {
     /// Where the lines go.
     pub destination: Destination,
-    /// Text or JSON.
+    /// Maximum total size of the queued records. The batch that is being written does not count towards this limit, and
+    /// may be just as large.
     pub format: Format,
     /// Maximum size of the records that wait in the queue. The batch that is being written may take the same amount of
     /// memory in addition.
@@ -43,9 +44,9 @@ pub struct Options {
 /// Where the audit log is written.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Destination {
-    /// The process's standard output.
+    /// A file. If no `Rotation` is given, the file grows until another program rotates it.
     StandardOutput,
-    /// A file. Without a rotation it grows until another program rotates it.
+    /// A file. If no `Rotation` is set, the file grows until another program rotates it.
     File(PathBuf, Option<Rotation>),
 }
 
@@ -85,12 +86,12 @@ impl AuditLog {
         Ok(Self { queue })
     }
 
-    /// The value for [`Options::audit`](crate::server::options::Options::audit).
+    /// Returns the writer's queue. Pass it to the server in [`Options::audit`](crate::server::options::Options::audit).
     pub fn queue(&self) -> Arc<Queue> {
         self.queue.clone()
     }
 
-    /// Records that the server has started. No line is written before this call.
+    /// Records that the server has started. The audit log writes nothing until this method is called.
     pub fn record_start(&self) {
         self.queue.open(own_record(Operation::ServerStart, Outcome::Success));
     }
@@ -150,7 +151,8 @@ impl Writer {
         self.write_chunk(self.chunk.len());
     }
 
-    /// Adds a line to the chunk. Writes the earlier lines if the chunk has become too long.
+    /// Appends the record's line to the `chunk` buffer. If the buffer is now too long, writes out all lines except the
+    /// new one.
     fn append(&mut self, record: &Record) {
         let earlier = self.chunk.len();
         self.format.append(record, &self.server_user, &mut self.chunk);
@@ -160,7 +162,7 @@ impl Writer {
         self.records += u64::from(!matches!(record.operation, Operation::Dropped(_)));
     }
 
-    /// Writes and removes the first `len` bytes of the chunk, however long that takes.
+    /// Writes the first `len` bytes of the chunk and removes them from it. Retries until the write succeeds.
     fn write_chunk(&mut self, len: usize) {
         let (mut rest, mut has_failed) = (&self.chunk.as_bytes()[..len], false);
         while !rest.is_empty() {

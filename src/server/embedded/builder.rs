@@ -35,10 +35,10 @@ use crate::rt::temp_dir::TempDir;
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until `build` or `start` is called"]
 pub struct Builder<T> {
-    /// `None` selects a temporary directory.
+    /// The data directory. `None` selects a temporary directory.
     directory: Option<PathBuf>,
     member_count: usize,
-    /// 0 selects a free port.
+    /// The client port. 0 selects a free port.
     port: u16,
     tick_time: Duration,
     segment_len: u64,
@@ -84,8 +84,8 @@ impl<T> Builder<T> {
         }
     }
 
-    /// Keeps the data in a new directory below `$TMPDIR`, which is removed when the last handle is dropped. The data
-    /// survives `crash()` and `stop()`. This is the default.
+    /// Keeps the data in a new directory below `$TMPDIR`. The new directory is removed when the last handle is dropped.
+    /// The data survives `crash()` and `stop()`. This is the default.
     pub fn temporary(mut self) -> Self {
         self.directory = None;
         self
@@ -199,7 +199,7 @@ impl Builder<Ensemble> {
     }
 }
 
-/// The ports that were reserved for a group.
+/// The ports that were reserved for a group of embedded servers.
 #[derive(Default)]
 struct Ports(Vec<PortReservation>);
 

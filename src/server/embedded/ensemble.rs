@@ -42,7 +42,7 @@ use crate::client::Client;
 /// A clone is another handle to the same servers. They shut down cleanly when the last handle is dropped.
 #[derive(Clone, Debug)]
 pub struct Ensemble {
-    /// Never empty.
+    /// The servers of the ensemble. There is always at least one.
     members: Vec<ZookeeperServer>,
 }
 

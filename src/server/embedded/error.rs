@@ -45,7 +45,8 @@ impl Error {
         &self.kind
     }
 
-    /// The znode's path. For an operation on a whole server or storage, its data directory.
+    /// The path of the znode that the failed operation accessed. If the operation affected a whole server or storage,
+    /// this is the data directory instead.
     pub fn path(&self) -> &str {
         &self.path
     }

@@ -53,7 +53,7 @@ pub(super) struct Group {
 pub(super) struct Node {
     pub(super) directory: PathBuf,
     pub(super) address: SocketAddr,
-    /// Its id and its ensemble; `None` for a standalone server.
+    /// The server's id and the ensemble's configuration; `None` for a standalone server.
     pub(super) member: Option<(ServerId, Arc<Membership>)>,
     running: Mutex<Option<Running>>,
 }
@@ -66,7 +66,7 @@ pub(super) struct Running {
 /// The session that the handles use for their requests. Dropping it sends no `closeSession`, for two reasons. First, a
 /// simulated crash must not write the end of a session to the log. Second, a member without a leader would not respond.
 pub(super) struct Session {
-    /// `None` only during drop.
+    /// The session's client. It is `None` only while the session is being dropped.
     client: Option<Client>,
 }
 
@@ -106,8 +106,9 @@ impl Group {
         drop(session);
         end(server);
         drop(running);
-        // If this server led, the other members will soon close their client connections, and a write in flight would
-        // have an unknown outcome. So drop the handles' sessions. New ones open only once there is a leader.
+        // If this server was the leader, the other members will soon close their client connections. A write in flight
+        // would then have an unknown outcome. So drop the sessions of all members' handles. New sessions open only once
+        // there is a leader.
         for node in &self.nodes {
             if let Some(running) = node.running().as_mut() {
                 running.session = None;
@@ -122,7 +123,7 @@ impl Group {
     /// Waits for a leader and returns its index. A standalone server is its own leader.
     pub(super) fn leader(&self, timeout: Duration) -> Result<usize, Error> {
         let is_leading = |node: &Node| matches!(node.mode().as_deref(), Some("leader" | "standalone"));
-        // Also check the quorum: a leader that has lost it still reports itself as leader for a moment.
+        // Also check the quorum: a leader that has lost its quorum still reports itself as leader for a moment.
         self.wait_for(timeout, || self.nodes.iter().position(is_leading).filter(|_| self.has_quorum()))
     }
 
@@ -141,7 +142,8 @@ impl Group {
         let timeout = self.settings.timeout;
         let old_leader = self.leader(timeout)?;
         self.end(old_leader, Server::stop);
-        // The old leader stays out of the election if possible, because it would probably win again.
+        // If the other servers form a quorum, let them elect a leader before the old leader restarts. Otherwise it
+        // would probably win again.
         let elected = if self.has_quorum() { self.leader(timeout).map(drop) } else { Ok(()) };
         self.start(old_leader)?;
         elected?;
@@ -212,8 +214,8 @@ impl Node {
         }
     }
 
-    /// Runs `request` on the handles' session. If it fails and the server has failed too, returns the server's failure
-    /// as the cause.
+    /// Runs `request` on the session that all handles share. If the request fails and the server has also failed,
+    /// returns the server's error instead.
     pub(super) fn call<T>(
         &self,
         timeout: Duration,

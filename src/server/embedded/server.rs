@@ -58,8 +58,8 @@ pub struct ZookeeperServer {
 
 /// # Starting and stopping
 impl ZookeeperServer {
-    /// Recovers the data and opens the port. Does nothing if the server is running. A member then joins its ensemble in
-    /// the background, and operations on znodes wait for that.
+    /// Recovers the data and opens the port. Does nothing if the server is already running. An ensemble member joins
+    /// its ensemble in the background after this call. Operations on znodes wait until it has joined.
     ///
     /// # Errors
     /// [`ErrorKind::Start`] if the data directory is unusable, in use or corrupted, or if the port, io_uring or locked
@@ -146,7 +146,8 @@ impl ZookeeperServer {
     pub fn set(&self, path: &str, data: impl AsRef<[u8]>, new_version: i32) -> Result<Stat, Error> {
         let (data, failed) = (data.as_ref(), |kind| Error::new("set", path, kind));
         if new_version == 0 {
-            // The request would expect version `new_version - 1`, which is -1 and would match any version.
+            // The request sends `new_version - 1` as the expected version. Here that would be -1, which means "any
+            // version".
             return Err(failed(ErrorKind::BadVersion));
         }
         check_size(path, data, 1).map_err(failed)?;
@@ -248,7 +249,8 @@ fn check_size(path: &str, data: &[u8], operations: usize) -> Result<(), ErrorKin
     Ok(())
 }
 
-/// Creates a znode and raises its version in one transaction. Only the last operation carries the data.
+/// Creates a znode with the given `version` in one transaction: a create, followed by `version` `setData` operations.
+/// Only the last operation carries the data.
 fn create_at_version(client: &Client, path: &str, data: &[u8], version: i32) -> Result<Stat, client::Error> {
     if version == 0 {
         return client.create(path, data);

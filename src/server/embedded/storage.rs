@@ -94,7 +94,7 @@ impl Storage {
     ///
     /// # Errors
     /// [`ErrorKind::BadVersion`] or [`ErrorKind::NoNode`]. Any write can also fail with [`ErrorKind::InvalidArgument`],
-    /// [`ErrorKind::DiskFull`] or [`ErrorKind::Storage`]. After the last of these, open the storage again.
+    /// [`ErrorKind::DiskFull`] or [`ErrorKind::Storage`]. After `ErrorKind::Storage`, you must reopen the storage.
     pub fn set(&mut self, path: &str, data: impl AsRef<[u8]>, new_version: i32) -> Result<Stat, Error> {
         self.write(|tree| tree.set(path, data.as_ref(), new_version)).map_err(|kind| Error::new("set", path, kind))
     }
@@ -111,13 +111,14 @@ impl Storage {
     /// last write is later found damaged, recovery knows that this is corruption and not a torn write.
     ///
     /// # Errors
-    /// [`ErrorKind::Storage`].
+    /// Returns [`ErrorKind::Storage`] if a disk operation fails.
     pub fn close(self) -> Result<(), Error> {
         self.tree.close().map_err(|error| Error::new("close the storage in", self.directory.display(), error))
     }
 
-    /// Runs `change`, and then waits until no disk operation is in flight. The calling thread may exit while another
-    /// thread goes on using the storage, and the kernel cancels the pending operations of a thread that exits.
+    /// Runs `change`, and then waits until no disk operation is in flight. The wait is needed because the kernel
+    /// cancels a thread's unfinished operations when the thread exits. The calling thread may exit while another thread
+    /// continues to use the storage.
     fn write<T>(&mut self, change: impl FnOnce(&mut DurableTree) -> Result<T, OperationError>) -> Result<T, ErrorKind> {
         let changed = change(&mut self.tree);
         self.tree.finish_io()?;

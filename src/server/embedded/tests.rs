@@ -65,7 +65,7 @@ fn a_shard_panic_stops_the_server() {
         "zoo-shard-0",
         |_| (),
         |server| {
-            // Make the shard panic: forge a request, so that a response arrives for this connection, which sent none.
+            // Make the shard panic. A forged request makes it receive a response for a connection that sent no request.
             let idle = Client::connect(&server.address().to_string()).expect("connects");
             let mut path = Vec::new();
             path.put_ustring("/");

@@ -1,4 +1,4 @@
-//! The queries that only the web console makes, and the connections through which it writes.
+//! Queries that only the web console makes, and the connections that the console uses for its writes.
 
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
@@ -19,7 +19,7 @@ pub struct ClientPort {
     pub address: SocketAddr,
     /// Whether it accepts clients without TLS.
     pub accepts_plaintext: bool,
-    /// Whether it accepts TLS.
+    /// Whether the port accepts TLS clients.
     pub accepts_tls: bool,
 }
 

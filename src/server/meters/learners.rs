@@ -1,5 +1,5 @@
-//! Measures two delays for each learner: the time that data waits in its send queue, and the time until it acknowledges
-//! a proposal. Both are sampled, with one measurement of each kind in progress at a time.
+//! Measures two delays for each learner: how long data waits in its send queue, and how long it takes to acknowledge a
+//! proposal. Both delays are sampled: at most one measurement of each is in progress at a time.
 
 use std::collections::BTreeMap;
 
@@ -19,14 +19,15 @@ const LEARNERS_MAX: usize = 32;
 #[derive(Default)]
 pub(super) struct LearnerMeter(BTreeMap<ServerId, (LearnerFigures, Probe)>);
 
-/// The samples in progress on one connection.
+/// The delay measurements that are in progress on one learner's connection.
 #[derive(Default)]
 struct Probe {
     link: Option<LinkId>,
     pushed_bytes: u64,
-    /// The sampled byte of the send queue: its offset in the connection's output, and when it was queued.
+    /// One byte that is tracked to measure the wait in the send queue: its offset in the connection's output, and when
+    /// it was queued.
     unsent: Option<(u64, Instant)>,
-    /// A proposal, and when it was sent.
+    /// The sampled proposal whose ACK has not arrived yet: its zxid, and when it was sent.
     unacked: Option<(Zxid, Instant)>,
 }
 

@@ -50,7 +50,7 @@ struct Turn {
 }
 
 impl Meters {
-    /// The replica has handled this turn's events.
+    /// Records the time at which the replica finished handling this turn's events.
     pub(super) fn handled(&mut self, now: Instant) {
         self.turn.handled_at = now;
     }
@@ -66,8 +66,8 @@ impl Meters {
         self.log.durable(&mut self.figures, through, took, now);
     }
 
-    /// Called when the log is truncated or replaced. Forgets the pending batches, because the log may never report them
-    /// as durable.
+    /// Called when the log is truncated or replaced. Forgets the batches that are not yet durable, because the log may
+    /// never report their sync.
     pub(super) fn log_replaced(&mut self) {
         self.log = LogMeter::default();
     }
@@ -105,8 +105,8 @@ impl Meters {
         }
     }
 
-    /// Resets all values (`srst`). `removed` holds the values that this reset clears on all threads. They are added to
-    /// `before_reset`.
+    /// Resets all values (`srst`). `removed` holds the values that all threads had recorded until this reset. These
+    /// values are added to the totals in `before_reset`.
     pub(super) fn reset(&mut self, mut removed: Recorded) {
         if let Some(earlier) = &self.before_reset {
             removed.add_earlier(earlier);
@@ -117,7 +117,7 @@ impl Meters {
         self.learners = LearnerMeter::default();
     }
 
-    /// The values, as parts of the answer to a four-letter command.
+    /// The current metrics, wrapped as `Part`s for the response to a four-letter command.
     pub(super) fn parts(&self) -> impl Iterator<Item = Part> {
         let keyed = Keyed { writes: self.writes.clone(), learners: self.learners.figures(), ..Keyed::default() };
         let before_reset = self.before_reset.clone().map(|recorded| Part(recorded));

@@ -99,12 +99,12 @@ fn all(port: u16) -> Vec<SocketAddr> {
         .to_vec()
 }
 
-/// The quorum port addresses of this server, `own`.
+/// The addresses on which this server listens for quorum connections. `own` is its entry in the configuration.
 pub(super) fn quorum_binds(options: &PeerOptions, own: Option<&Member>) -> Vec<Bind> {
     binds(options, own, |address| &address.quorum)
 }
 
-/// The election port addresses of this server, `own`.
+/// The addresses to bind for the election port. `own` is this server's entry in the configuration.
 pub(super) fn election_binds(options: &PeerOptions, own: Option<&Member>) -> Vec<Bind> {
     binds(options, own, |address| &address.election)
 }

@@ -1,10 +1,9 @@
 //! Limits the total size of the send queues of non-voting learners. Observers have one limit. Unknown servers, which
 //! are not listed in any configuration, have another.
 //!
-//! Each connection queues its own copy of every proposal or commit. Many learners that do not read would therefore
-//! multiply the memory of each write, even with a limit per connection. So all observers share one budget, and all
-//! unknown servers share another. Unknown servers cannot use the observers' budget, and neither group affects the
-//! limits of voters.
+//! Each connection queues its own copy of every proposal or commit. If many learners stop reading, these copies use a
+//! lot of memory, even with a limit per connection. That is why each of the two groups has a shared budget. Unknown
+//! servers cannot use the observers' budget, and neither group affects the limits of voters.
 
 use crate::replica::LearnerRank;
 use crate::replica::event::LinkId;
@@ -46,8 +45,8 @@ mod tests {
     use super::*;
     use LearnerRank::{Observer, Stranger, Voter};
 
-    /// Returns the links that are closed, given these queues for links 1, 2, 3 and so on. The budget is 100 bytes for
-    /// unknown servers and 1000 for observers.
+    /// Returns the ids of the links that `excess` chooses to close. The entries of `queues` belong to links 1, 2, 3 and
+    /// so on. The budget is 100 bytes for strangers and 1000 for observers.
     fn closed(queues: &[(LearnerRank, usize)]) -> Vec<u32> {
         let queue = |(index, &(rank, bytes))| Queue { link: LinkId(index as u32 + 1), rank, bytes };
         excess(queues.iter().enumerate().map(queue).collect(), 100, 1000).into_iter().map(|link| link.0).collect()

@@ -1,8 +1,8 @@
 //! The queue of events from the peer sockets to the replica, which runs on the same executor. The replica's event loop
 //! (its shell) drains the queue in every turn.
 //!
-//! Each socket has a reader task. The task pushes the data of one read, and does not read again until the shell has
-//! taken that data. This back-pressure keeps a peer from filling the memory.
+//! Each socket has a reader task. The task pushes the data of one read, and does not read again until the event loop
+//! has taken that data. This back-pressure keeps a peer from filling the memory.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -16,7 +16,7 @@ use crate::replica::event::{DialId, LinkId};
 pub(super) struct Events {
     queue: RefCell<VecDeque<Event>>,
     taker: RefCell<Option<Waker>>,
-    /// Counts how often the queue was emptied.
+    /// How often the queue was drained. When this number changes, a waiting task knows that its events were taken.
     turn: Cell<u64>,
     waiting: RefCell<Vec<Waker>>,
 }
@@ -45,7 +45,7 @@ impl Events {
         .await;
     }
 
-    /// Ready when there is something to take.
+    /// Returns `Ready` when the queue holds an event.
     pub(super) fn poll_ready(&self, cx: &Context<'_>) -> Poll<()> {
         if !self.queue.borrow().is_empty() {
             return Poll::Ready(());
@@ -54,14 +54,14 @@ impl Events {
         Poll::Pending
     }
 
-    /// Drains the queue and wakes the readers.
+    /// Removes and returns all queued events. Wakes the tasks that wait in `taken`.
     pub(super) fn take(&self) -> VecDeque<Event> {
         self.turn.set(self.turn.get() + 1);
         self.waiting.borrow_mut().drain(..).for_each(Waker::wake);
         std::mem::take(&mut *self.queue.borrow_mut())
     }
 
-    /// Discards the pending events of links that the replica has closed.
+    /// Discards the queued events of links that the replica has closed.
     pub(super) fn forget_links(&self, is_given_up: impl Fn(LinkId) -> bool) {
         self.queue.borrow_mut().retain(|event| match event {
             Event::LinkOpened(link, _)

@@ -25,8 +25,8 @@ use crate::rt::executor::{sleep, spawn_local};
 use crate::rt::resolver::Resolver;
 use crate::rt::socket::Stream;
 
-/// Connecting to the leader fails after this many retry pauses of the full length, `dial_pause`. The shorter pauses at
-/// the beginning do not count.
+/// A learner gives up connecting to the leader after this many pauses of the full `dial_pause`. The shorter pauses
+/// between the first attempts do not count.
 const WHOLE_PAUSES: u32 = 5;
 
 /// The first pause between two attempts to connect. Later pauses double, up to the configured `dial_pause`.
@@ -172,7 +172,8 @@ impl Leader {
         self.events.push(Event::LeaderLost(id));
     }
 
-    /// Resolves host names on every attempt, because the leader may have moved.
+    /// Connects to the leader. Every attempt resolves the host name again, because the leader's IP address may have
+    /// changed.
     async fn connect(&self, id: DialId, leader: ServerId) -> io::Result<Stream> {
         let Some(member) = self.view.member(leader) else {
             return Err(io::Error::new(io::ErrorKind::NotFound, format!("no server.{} is configured", leader.0)));

@@ -1,8 +1,8 @@
 //! The quorum port, to which learners connect while this server leads. The connection of one learner is called a link.
 //!
-//! The port is open only while the replica asks for it, as in Apache ZooKeeper. A server that is not leading refuses a
-//! learner at once, so the learner can look for a leader again. Incoming bytes go to the replica unchanged. Outgoing
-//! bytes wait in an [`Outbox`].
+//! As in Apache ZooKeeper, the port is not always open: the replica decides when to open and close it. A server that is
+//! not leading refuses a learner at once, so the learner can look for a leader again. Incoming bytes go to the replica
+//! unchanged. Outgoing bytes wait in an [`Outbox`].
 //!
 //! After [`Links::close`] or [`Links::listen`]`(false)`, the affected links produce no more events. Any other
 //! disconnect is reported once, as [`Event::LinkClosed`].
@@ -75,7 +75,7 @@ impl Links {
         })
     }
 
-    /// Opens the port, or closes it and every link.
+    /// Opens the quorum port if `open` is true. Otherwise closes the port and every link.
     pub(super) fn listen(self: &Rc<Self>, open: bool) {
         if self.is_open.replace(open) == open {
             return;
@@ -95,7 +95,8 @@ impl Links {
         }
     }
 
-    /// Accepts until the port is to be closed.
+    /// Opens the quorum port, retrying until that succeeds. Then accepts learner connections until this future is
+    /// dropped.
     async fn accept(self: Rc<Self>, bind: Bind) {
         let mut is_told = false;
         let listener = loop {
@@ -120,7 +121,8 @@ impl Links {
             match listener.accept().await {
                 Ok(accepted) => {
                     self.opened(Rc::new(Stream::adopt(accepted)));
-                    // Accept no more until the replica has seen this link, so that it can close excess links first.
+                    // Before accepting another link, wait until the replica has seen this one. The replica can then
+                    // close excess links first.
                     self.events.taken().await;
                 }
                 Err(error) => {
@@ -174,7 +176,7 @@ impl Links {
         }
     }
 
-    /// Drops a link that the replica did not close, and reports it.
+    /// Removes a link that ended although the replica did not close it. Tells the replica with `Event::LinkClosed`.
     pub(super) fn lost(&self, id: LinkId) {
         if let Some(link) = self.links.borrow_mut().remove(&id) {
             link.outbox.abandon();
@@ -185,7 +187,7 @@ impl Links {
     /// Queues bytes for the next flush.
     pub(super) fn send(&self, id: LinkId, bytes: Vec<u8>) {
         let links = self.links.borrow();
-        // If the link is gone, the replica already knows or soon will.
+        // A missing link needs no report: the replica has been notified that it closed, or soon will be.
         let Some(link) = links.get(&id) else { return };
         if link.outbox.push(bytes).is_err() {
             let (peer, max) = (link.stream.peer(), self.options.link_bytes_max);
@@ -200,7 +202,7 @@ impl Links {
         self.dirty.borrow_mut().push(id);
     }
 
-    /// Queues a stream for the next flush.
+    /// Queues a bulk transfer (a snapshot or a range of the log) on the link `id`, for the next flush.
     pub(super) fn send_stream(&self, id: LinkId, start: Start) {
         if let Some(link) = self.links.borrow().get(&id) {
             link.outbox.push_stream(start);
@@ -221,7 +223,7 @@ impl Links {
         }
     }
 
-    /// Closes a link after sending its queue.
+    /// Closes a link after sending its queued data.
     pub(super) fn close(&self, id: LinkId) {
         if let Some(link) = self.links.borrow_mut().remove(&id) {
             link.outbox.end();

@@ -1,4 +1,4 @@
-//! Networking between the servers of an ensemble. It all runs on the replica's executor, next to the replica's shell.
+//! Networking between the servers of an ensemble. It all runs on the same executor as the replica's event loop.
 //!
 //! | file | purpose |
 //! |---|---|
@@ -72,7 +72,8 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    /// Starts on the current executor, with the listeners from [`open_election_port`].
+    /// Starts the peer networking on the current executor. `election_port` holds the listeners from
+    /// [`open_election_port`].
     pub(super) fn start(options: PeerOptions, election_port: Vec<Listener>, log_folder: PathBuf) -> Self {
         let (options, view) = (Rc::new(options.clone()), Rc::new(View::new(&options)));
         let (resolver, events) = (Resolver::new(), Rc::new(Events::default()));
@@ -95,7 +96,7 @@ impl Peers {
         self.votes.configured();
     }
 
-    /// Ready when [`Peers::take`] has something.
+    /// Returns `Ready` when [`Peers::take`] has an event to return.
     pub(super) fn poll_ready(&self, cx: &Context<'_>) -> Poll<()> {
         self.events.poll_ready(cx)
     }
@@ -105,7 +106,7 @@ impl Peers {
         self.events.take()
     }
 
-    /// [`Action::Notify`](crate::replica::Action::Notify).
+    /// Sends a vote to the server `to`, as [`Action::Notify`](crate::replica::Action::Notify) requests.
     pub(super) fn notify(&self, to: ServerId, bytes: Arc<[u8]>) {
         self.votes.notify(to, bytes);
     }
@@ -115,37 +116,41 @@ impl Peers {
         self.votes.contacts()
     }
 
-    /// [`Action::Listen`](crate::replica::Action::Listen).
+    /// Opens or closes the quorum port, as requested by [`Action::Listen`](crate::replica::Action::Listen).
     pub(super) fn listen(&self, open: bool) {
         self.links.listen(open);
     }
 
-    /// [`Action::ToLink`](crate::replica::Action::ToLink).
+    /// Queues `bytes` for sending on a learner's link. Implements [`Action::ToLink`](crate::replica::Action::ToLink).
     pub(super) fn to_link(&self, link: LinkId, bytes: Vec<u8>) {
         self.links.send(link, bytes);
     }
 
-    /// [`Action::SnapshotToLink`](crate::replica::Action::SnapshotToLink).
+    /// Streams a snapshot to a learner, for [`Action::SnapshotToLink`](crate::replica::Action::SnapshotToLink).
     pub(super) fn state_to_link(&self, link: LinkId, rank: LearnerRank, state: SnapWriter) {
         self.links.send_stream(link, self.streams.state(rank, state));
     }
 
+    /// Streams the log records after `after`, up to and including `through`, to a learner. Implements
     /// [`Action::LogToLink`](crate::replica::Action::LogToLink).
     pub(super) fn log_to_link(&self, link: LinkId, rank: LearnerRank, after: Zxid, through: Zxid) {
         self.links.send_stream(link, self.streams.log(rank, after, through));
     }
 
-    /// [`Action::TellWhenSent`](crate::replica::Action::TellWhenSent).
+    /// Carries out [`Action::TellWhenSent`](crate::replica::Action::TellWhenSent): the replica is notified when the
+    /// kernel has accepted all data queued for this learner so far.
     pub(super) fn tell_when_sent(&self, link: LinkId) {
         self.links.tell_when_sent(link);
     }
 
-    /// [`Action::CloseLink`](crate::replica::Action::CloseLink).
+    /// Performs [`Action::CloseLink`](crate::replica::Action::CloseLink): sends the link's queued output, then closes
+    /// the link.
     pub(super) fn close_link(&self, link: LinkId) {
         self.links.close(link);
     }
 
-    /// [`Action::LookUpMember`](crate::replica::Action::LookUpMember).
+    /// Resolves the addresses of `server` in the background, as
+    /// [`Action::LookUpMember`](crate::replica::Action::LookUpMember) requests.
     pub(super) fn look_up(&self, server: ServerId) {
         let (member, resolver, events) = (self.view.member(server), self.resolver.clone(), self.events.clone());
         spawn_local(async move {
@@ -154,22 +159,23 @@ impl Peers {
         });
     }
 
-    /// [`Action::Dial`](crate::replica::Action::Dial).
+    /// Connects to the leader, as requested by [`Action::Dial`](crate::replica::Action::Dial).
     pub(super) fn dial(&self, dial: DialId, leader: ServerId) {
         self.leader.dial(dial, leader);
     }
 
-    /// [`Action::ToLeader`](crate::replica::Action::ToLeader).
+    /// Sends `bytes` to the leader, to carry out [`Action::ToLeader`](crate::replica::Action::ToLeader).
     pub(super) fn to_leader(&self, dial: DialId, bytes: Vec<u8>) {
         self.leader.send(dial, bytes);
     }
 
+    /// Sets the pause between reads from the leader. The value comes from
     /// [`Replica::read_pause`](crate::replica::Replica::read_pause).
     pub(super) fn pause_between_reads(&self, pause: Duration) {
         self.leader.read_pause.set(pause);
     }
 
-    /// [`Action::HangUp`](crate::replica::Action::HangUp).
+    /// Performs [`Action::HangUp`](crate::replica::Action::HangUp): closes the connection to the leader.
     pub(super) fn hang_up(&self, dial: DialId) {
         self.leader.hang_up(dial);
     }

@@ -49,10 +49,10 @@ pub(super) struct Outbox {
     queue_bytes: Cell<usize>,
     pushed_bytes: Cell<u64>,
     queue_bytes_max: usize,
-    /// A writer task is running and will also send later items.
+    /// Whether a writer task is running. That task also sends the items that are queued while it runs.
     is_writing: Cell<bool>,
     is_ending: Cell<bool>,
-    /// The socket is shut down.
+    /// Whether the socket has been shut down.
     is_cut: Cell<bool>,
     ended: Signal,
     on_progress: RefCell<Option<Box<dyn Fn()>>>,
@@ -60,11 +60,11 @@ pub(super) struct Outbox {
 
 /// The state of an outbox, for metrics.
 pub(in crate::server) struct SendQueue {
-    /// Entries that wait. The packets of one turn are one entry.
+    /// The number of queued entries. All packets queued in one turn count as one entry.
     pub(in crate::server) len: usize,
     /// Bytes of all packets ever queued.
     pub(in crate::server) pushed_bytes: u64,
-    /// How many of those bytes have left the queue.
+    /// How many of the `pushed_bytes` have left the queue.
     pub(in crate::server) sent_bytes: u64,
 }
 
@@ -109,7 +109,7 @@ impl Outbox {
         Ok(())
     }
 
-    /// Bytes of packets that the kernel has not taken.
+    /// The total size of the queued packets that have not been written to the socket yet, in bytes.
     pub(super) fn queue_bytes(&self) -> usize {
         self.queue_bytes.get()
     }
@@ -119,7 +119,7 @@ impl Outbox {
         SendQueue { len: self.queue.borrow().len(), pushed_bytes, sent_bytes: pushed_bytes - self.queue_bytes() as u64 }
     }
 
-    /// Queues a stream. If it fails, the connection is closed.
+    /// Queues a stream of data for a learner, such as a snapshot. If the stream fails, the connection is closed.
     pub(super) fn push_stream(&self, start: Start) {
         if !self.is_ending.get() {
             self.queue.borrow_mut().push_back(Item::Stream(start));
@@ -133,7 +133,8 @@ impl Outbox {
         }
     }
 
-    /// Closes the connection after sending the queue, or after `LINGER` if the peer does not read it.
+    /// Closes the connection once all queued data has been sent. If the peer does not read that data, closes the
+    /// connection after the `LINGER` timeout.
     pub(super) fn end(self: &Rc<Self>) {
         if self.is_ending.replace(true) {
             return;
@@ -245,7 +246,8 @@ impl Outbox {
             match start() {
                 Ok(Some(stream)) => break stream,
                 Ok(None) => {
-                    // All streams are in use. Report progress, so that the learner is not timed out for this wait.
+                    // The limit of concurrent streams is reached. Report progress, so that the learner is not timed out
+                    // while it waits.
                     self.tell_progress(told, false);
                     sleep(START_PAUSE).await;
                 }

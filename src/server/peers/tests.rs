@@ -267,7 +267,8 @@ fn the_larger_id_makes_the_connection() {
         other.send(b"hello").await;
         assert_eq!(server.notification().await, (2, b"hello".to_vec()));
 
-        // The peer dials again, as after an unnoticed restart. This server closes the old connection and redials.
+        // The peer dials again, as if it had restarted without this server noticing. This server closes the old
+        // connection and dials back.
         let mut other = other;
         server.notify(2, b"mine");
         assert_eq!(other.vote().await.as_deref(), Some(&b"mine"[..]));
@@ -343,8 +344,8 @@ impl Silent {
     }
 }
 
-/// Shorter than the kernel's delay before it retransmits a SYN. So if a `Silent` host drops the first SYN, the
-/// connection attempt times out.
+/// This timeout is shorter than the kernel's delay before it retransmits a SYN. So if a `Silent` host drops the first
+/// SYN, the connection attempt times out.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(400);
 
 #[test]
@@ -382,7 +383,7 @@ fn a_broken_connection_is_redialed_while_earlier_dials_are_pending() {
         let options = PeerOptions { connect_timeout: CONNECT_TIMEOUT, ..options(1, &members) };
         let server = Server::start(options, vec![own]);
         server.notify(9, b"vote");
-        // Each iteration drops its connection, so the server dials the silent host. Those dials stay pending.
+        // Each iteration drops its connection, so the server redials the silent host. None of those attempts completes.
         for _ in 0..4 {
             let mut other = Other::dial(own_port, 9, their_port).await;
             assert_eq!(other.vote().await.as_deref(), Some(&b"vote"[..]));
@@ -430,7 +431,7 @@ fn a_new_election_address_is_opened_alongside_the_existing_one() {
         server.peers.configure(at(&[two]), None);
         becomes(false, one).await;
         takes_votes(&mut server, two).await;
-        // The address changes and changes back before the port has moved.
+        // The configured address changes and changes back, before the server has had time to rebind its port.
         server.peers.configure(at(&[one]), None);
         server.peers.configure(at(&[two]), None);
         becomes(false, one).await;
@@ -451,7 +452,7 @@ fn the_election_port_survives_malformed_messages_and_floods() {
         for _ in 0..200 {
             silent.push(connect(own_port).await);
         }
-        // An invalid handshake, and a handshake with this server's own id.
+        // The server closes the connection if the handshake is invalid or carries the server's own id.
         for rubbish in [&b"GET / HTTP/1.1\r\n\r\n........"[..], &[0xff; 64], &[0x80; 20]] {
             let stream = connect(own_port).await;
             stream.write_all(rubbish).await.expect("written");
@@ -509,7 +510,7 @@ fn a_server_outside_the_configuration_gets_votes_until_it_is_evicted() {
         for other in &mut others {
             assert_eq!(other.vote().await.as_deref(), Some(&b"I do"[..]));
         }
-        // The limit for servers outside the configuration is reached, so one more evicts the oldest.
+        // The limit on connections from non-members is reached, so a new connection evicts the oldest one.
         let mut one_more = Other::dial(own_port, 200, 1).await;
         one_more.send(b"and to me?").await;
         assert_eq!(server.notification().await, (200, b"and to me?".to_vec()));
@@ -649,7 +650,7 @@ fn a_learner_that_does_not_read_is_disconnected() {
     });
 }
 
-/// The shared budget applies although no single queue exceeds the limit for one link.
+/// The limit on the total size of all send queues applies even if each queue is within its own limit.
 #[test]
 fn non_voting_learners_share_a_send_queue_budget() {
     on_executor("links-shared", || async {

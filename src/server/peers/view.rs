@@ -21,13 +21,13 @@ struct Known {
 }
 
 impl View {
-    /// Starts with the configurations that were loaded from the files.
+    /// Creates a view that initially holds the configurations loaded from the files.
     pub fn new(options: &PeerOptions) -> Self {
         let (committed, last_seen) = (options.membership.clone(), options.last_seen.clone());
         Self { known: RefCell::new(Known { committed, last_seen, own: options.own.clone() }) }
     }
 
-    /// Replaces both configurations.
+    /// Replaces the committed configuration and the proposed one (`last_seen`).
     pub fn configure(&self, my_id: ServerId, committed: Arc<Membership>, last_seen: Option<Arc<Membership>>) {
         let mut known = self.known.borrow_mut();
         if let Some(own) = committed.members.get(&my_id) {
@@ -43,14 +43,14 @@ impl View {
         known.committed.members.get(&id).or_else(newer).cloned()
     }
 
-    /// Whether either configuration contains the server.
+    /// Whether the server is in the committed configuration or in the last seen configuration.
     pub fn is_member(&self, id: ServerId) -> bool {
         let known = self.known.borrow();
         let is_in = |membership: &Arc<Membership>| membership.members.contains_key(&id);
         is_in(&known.committed) || known.last_seen.as_ref().is_some_and(is_in)
     }
 
-    /// The members of both configurations, possibly with duplicates.
+    /// The members of the committed configuration and of the last seen one. An id may appear twice.
     pub(super) fn members(&self) -> Vec<ServerId> {
         let known = self.known.borrow();
         let newer = known.last_seen.iter().flat_map(|newer| newer.members.keys());

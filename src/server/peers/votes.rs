@@ -37,8 +37,9 @@ use crate::wire::election::{ElectionDecodeError, HELLO_ADDRESSES_MAX, Hello, Hel
 /// A legitimate peer is unlikely to be the oldest, because its handshake takes only one round trip.
 const HANDSHAKES_MAX: usize = 64;
 
-/// Maximum number of peers outside the configuration; a new one evicts the oldest. Such peers must be able to find the
-/// leader, because a joining server follows the leader before it is added to the configuration.
+/// Maximum number of peers that are not in the configuration. At this limit, a new peer evicts the oldest. Such peers
+/// must be able to find the leader, because a joining server follows the leader before it is added to the
+/// configuration.
 const STRANGERS_MAX: usize = 16;
 
 /// Maximum number of votes processed per read. The newest are kept.
@@ -55,11 +56,11 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// connection that it is opening.
 const DIALLED_BACK_PAUSE: Duration = Duration::from_secs(1);
 
-/// Maximum number of concurrent connection attempts (dials) to one server. A second dial starts if that server connects
-/// to this one, and so proves to be reachable, while the first dial is still pending.
+/// Maximum number of concurrent connection attempts (dials) to one peer. If the peer connects to this server, it is
+/// evidently reachable. A second dial then starts, even if the first has not finished.
 const DIALS_MAX: usize = 2;
 
-/// Connections to the election port that may wait to be accepted.
+/// The maximum number of connections to the election port that may wait to be accepted.
 pub(super) const BACKLOG: u32 = 128;
 
 /// Delay between attempts to open the election port at a new address.
@@ -78,14 +79,14 @@ pub(super) struct Votes {
     /// The configured listen addresses. After they change, a background task updates `ports` to match.
     binds: RefCell<Vec<Bind>>,
     peers: RefCell<BTreeMap<ServerId, Peer>>,
-    /// Connections whose handshake is pending, with their numbers, oldest first.
+    /// Connections whose handshake is not yet complete, oldest first. Each has a sequence number from `next_handshake`.
     handshakes: RefCell<VecDeque<(u64, Rc<Stream>)>>,
     next_handshake: Cell<u64>,
 }
 
 struct Port {
     address: SocketAddr,
-    /// Set to close the port.
+    /// Setting this signal closes the port.
     close: Rc<Signal>,
 }
 
@@ -97,15 +98,15 @@ struct Peer {
     connection: Option<Rc<Connection>>,
     /// The signal that wakes the task that dials this server, if such a task is running.
     dialler: Option<Rc<Signal>>,
-    /// Each running dial to this server holds a clone of this `Rc`, so the reference count gives the number of dials. A
-    /// dial also sets the signal when it ends. If the server is removed and added again, its new entry gets a new `Rc`.
-    /// Unlike with a plain counter, dials from before the removal then do not affect the new count.
+    /// Counts the running connection attempts (dials) to this peer. Each dial holds a clone of this `Rc`, and sets the
+    /// signal when it ends. A plain counter would go wrong if the peer is removed and added again: old dials would
+    /// change the new entry's count.
     dials: Rc<Signal>,
     /// The addresses from the peer's handshake. They are tried if the configured ones fail.
     announced: Vec<HostPort>,
     is_unreachable_told: bool,
-    /// The sequence number of the peer's connection. It is only used for servers outside the configuration, to find the
-    /// oldest one when one must be evicted.
+    /// The sequence number of the peer's connection. When a server outside the configuration must be evicted, this
+    /// number identifies the oldest one.
     came: u64,
 }
 
@@ -159,7 +160,7 @@ impl Votes {
         self.peers.borrow().iter().filter(|(_, peer)| peer.connection.is_some()).map(|(id, _)| *id).collect()
     }
 
-    /// Adds listeners.
+    /// Starts accepting election connections on these listeners.
     fn open(self: &Rc<Self>, listeners: Vec<Listener>) {
         for listener in listeners {
             let (votes, close) = (self.clone(), Rc::new(Signal::default()));
@@ -192,13 +193,13 @@ impl Votes {
         }
     }
 
-    /// Moves the election ports. The old ports stay open until all new ones are open.
+    /// Moves the election ports to the addresses in `binds`. The old ports stay open until all new ones are open.
     async fn open_elsewhere(self: Rc<Self>, binds: Vec<Bind>) {
         let mut is_told = false;
         loop {
             let found = self.find_ports(&binds).await;
             if *self.binds.borrow() != binds {
-                // The addresses have changed again, and a newer task is opening them.
+                // The addresses changed during the wait, and a newer task is opening the new ports.
                 return;
             }
             match found {
@@ -263,7 +264,7 @@ impl Votes {
         }
     }
 
-    /// Dials until there is a connection or nothing to send.
+    /// Keeps dialing the server `to` until it is connected or no message is waiting for it.
     async fn keep_dialling(self: Rc<Self>, to: ServerId, hurry: Rc<Signal>) {
         let outcome = Rc::new(RefCell::new(None));
         let mut pause = PAUSE_MIN;
@@ -313,7 +314,8 @@ impl Votes {
                 Some(Err(error)) => {
                     self.tell_unreachable(to, &error);
                     if !self.is_member(to) {
-                        // Forget this unreachable non-member: entries for non-members are limited.
+                        // Remove this unreachable non-member, because only a limited number of non-members can have an
+                        // entry.
                         self.peers.borrow_mut().remove(&to);
                         return;
                     }
@@ -344,7 +346,7 @@ impl Votes {
         }
     }
 
-    /// Tries each address of a server.
+    /// Connects to the election port of server `to`. Tries its addresses in turn until one works.
     async fn dial_once(self: &Rc<Self>, to: ServerId) -> io::Result<Dialled> {
         let configured = self.view.member(to);
         let mut addresses: Vec<_> =
@@ -471,7 +473,8 @@ impl Votes {
             peer.unsent = peer.last_sent.clone();
         }
         if peer.unsent.is_none() {
-            // A dial needs an unsent vote, so queue an empty one. The peer needs the connection for its own votes.
+            // The peer needs a connection to send its own votes. We only dial while we have an unsent vote, so queue an
+            // empty one.
             peer.unsent = Some(Arc::new([]));
         }
         match &peer.dialler {
@@ -480,8 +483,8 @@ impl Votes {
         }
     }
 
-    /// Ensures that the server has an entry, evicting the oldest server outside the configuration if necessary. Returns
-    /// false for an invalid id.
+    /// Ensures that server `id` has an entry in `peers`. If too many entries belong to servers outside the
+    /// configuration, the oldest of them is evicted first. Returns false if `id` is invalid.
     fn make_place(&self, id: ServerId) -> bool {
         let mut peers = self.peers.borrow_mut();
         if peers.contains_key(&id) {
@@ -597,7 +600,8 @@ impl Votes {
         }
     }
 
-    /// Passes the newest votes in `bytes` to the replica. Returns the number of votes, including skipped ones.
+    /// Removes all complete votes from `bytes`, and passes the newest `BURST_MAX` of them to the replica. Returns the
+    /// number of votes removed.
     async fn hand_over(&self, id: ServerId, bytes: &mut Vec<u8>) -> Result<usize, ElectionDecodeError> {
         let mut newest = VecDeque::new();
         let (mut taken, mut count) = (0, 0);

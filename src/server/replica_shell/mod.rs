@@ -35,7 +35,7 @@ use crate::time::Instant;
 /// Maximum number of messages taken from the inbox at a time. They all join one group commit.
 const INBOX_TAKE_MAX: usize = 1024;
 
-/// The shell's channels and settings.
+/// The channels and settings of the replica's event loop.
 pub(super) struct Wiring {
     pub(super) shards: Vec<Sender<ToShardInbox>>,
     pub(super) log: Sender<LogCommand>,
@@ -119,7 +119,8 @@ struct Shell {
     /// The interval between the replica's ticks, and the time of the next tick.
     tick: Duration,
     next_tick: Instant,
-    /// The interval between the log's ticks, and the time of the next tick.
+    /// `log_tick` is the interval between the timer ticks sent to the log core. `next_log_tick` is when the next one is
+    /// due.
     log_tick: Duration,
     next_log_tick: Instant,
     /// The role that was last published for health checks, and the time at which the next update is due.
@@ -127,7 +128,8 @@ struct Shell {
     /// The replica gets no tick before this instant.
     quiet_until: Instant,
     drain_timeout: Duration,
-    /// Set during a shutdown: when to stop even if requests are unfinished.
+    /// The deadline of the shutdown, if one is in progress. The replica stops at this time even if requests are
+    /// unfinished.
     stop_at: Option<Instant>,
 }
 
@@ -173,14 +175,15 @@ impl Shell {
         }
     }
 
-    /// Waits for messages, an event from another server or the next timer. Breaks if the inbox is closed.
+    /// Waits for messages, an event from another server or the next timer. Returns `Break` if the inbox is closed.
     async fn wait(
         &mut self,
         inbox: &mut Receiver<ToReplicaInbox>,
         messages: &mut Vec<ToReplicaInbox>,
     ) -> ControlFlow<()> {
         let peers = self.output.peers.as_ref();
-        // A member's timers need a tick. Ignore them while ticks are suppressed, or an overdue one spins this loop.
+        // An ensemble member handles its timers only when it gets a tick. While ticks are suppressed, ignore the
+        // timers. Otherwise an overdue timer would make this loop spin.
         let has_timers = peers.is_none() || self.stop_at.is_none() && self.woken >= self.quiet_until;
         let timer = self.replica.next_timer().filter(|_| has_timers);
         let due = timer.map_or(self.next_tick, |timer| timer.min(self.next_tick));
@@ -188,7 +191,8 @@ impl Shell {
         if let Some(meters) = &mut self.output.meters {
             meters.end_turn(&self.replica, peers, self.woken, done);
         }
-        // Yield now and then. With steady work from the log thread or a shard, this task would starve other tasks.
+        // Yield periodically. Otherwise, steady work from the log thread or a shard would let this task starve other
+        // tasks.
         let gave_way = self.shift.worked(done.since(self.woken)).await;
         let mut has_waited = false;
         let arrived = poll_fn(|cx| {
@@ -205,13 +209,14 @@ impl Shell {
             return ControlFlow::Break(());
         }
         if !has_waited && !gave_way && peers.is_some() {
-            // The executor polls peer sockets only when this task waits or yields. It has done neither, so yield.
+            // The executor polls peer sockets only when this task waits or yields. The task has done neither in this
+            // turn, so yield now.
             yield_now().await;
         }
         ControlFlow::Continue(())
     }
 
-    /// Passes a message to the replica. Breaks if the server must stop at once.
+    /// Passes a message to the replica. Returns `ControlFlow::Break` if the server must stop at once.
     fn receive(&mut self, now: Now, message: ToReplicaInbox) -> ControlFlow<()> {
         match message {
             ToReplicaInbox::Shard(batch) => {
@@ -254,7 +259,7 @@ impl Shell {
         }
     }
 
-    /// Periodically measures the memory, looks for a hanging disk and sends the log a tick.
+    /// Periodically measures memory usage, checks for a hung disk and sends a timer tick to the log thread.
     fn watch_resources(&mut self, now: Now) {
         let is_due = now.instant >= self.next_log_tick;
         if (is_due || self.replica.wants_memory_measured())

@@ -1,4 +1,5 @@
-//! Timing metrics for the log and for elections. The shell measures them because the replica has no clock.
+//! Timing metrics for the log and for elections. The replica's event loop measures them, because the replica itself has
+//! no clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -115,7 +116,7 @@ impl Stopwatch {
         }
     }
 
-    /// Records a command on its way to the log.
+    /// Notes that `command` is being sent to the log, in order to measure how long a snapshot takes.
     pub(super) fn commanded(&mut self, command: &Command) {
         match command {
             Command::Snapshot(_) => self.snapshot_begun = Some(clock::now()),
@@ -142,7 +143,8 @@ impl Stopwatch {
         self.figures.add(Counter::SlowSyncs, 1);
     }
 
-    /// Adds these metrics to the answer to `question`. If the question comes from `srst`, also resets them.
+    /// Adds the stopwatch's metrics to `gathered`, which is the answer to `question`. If the question comes from
+    /// `srst`, also resets the metrics.
     pub(super) fn add_to(&mut self, question: Question, gathered: &mut Gathered) {
         let expired = gathered.replica.expired_count;
         let mismatches = gathered.replica.ensemble.as_ref().map_or(0, |ensemble| ensemble.digest_mismatches);

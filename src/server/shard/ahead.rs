@@ -1,7 +1,7 @@
 //! Prefetches the znodes of the requests in a connection's buffer.
 //!
 //! When a client pipelines requests, the tree can look up all their paths together ([`View::look_ahead`]). If the tree
-//! exceeds the CPU caches, that takes little longer than one lookup.
+//! does not fit in the CPU caches, the combined lookup takes only slightly longer than a single one.
 
 use crate::tree::{AHEAD_MAX, View};
 use crate::wire::jute::Reader;
@@ -12,8 +12,8 @@ const ZNODES_MIN: usize = 20_000;
 /// The longest path that is prefetched. Longer strings are not worth hashing and are probably not paths.
 const PATH_LEN_MAX: usize = 1024;
 
-/// Prefetches for the complete frames at the start of `bytes`, if there are at least two. Returns the number of bytes
-/// scanned, or 0 if the tree is too small.
+/// Prefetches the znodes that the complete requests at the start of `bytes` refer to, if there are at least two such
+/// requests. Returns the number of bytes scanned, or 0 if the tree is too small to benefit.
 pub(super) fn look_ahead(view: &View, bytes: &[u8]) -> usize {
     if view.node_count() < ZNODES_MIN {
         return 0;

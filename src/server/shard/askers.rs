@@ -17,10 +17,10 @@ const ASKERS_MAX: usize = 64;
 
 #[derive(Default)]
 pub(super) struct Askers {
-    /// Runs in progress, by ticket (the number that identifies a run). All connections of a run may have closed
-    /// meanwhile.
+    /// Runs in progress, by ticket (the number that identifies a run). Each lists its command and the connections that
+    /// wait for its output. All of these connections may have closed since the run began.
     begun: BTreeMap<u32, (Word, Vec<ConnectionId>)>,
-    /// Connections that wait for the next run.
+    /// Connections that wait for the next run of a four-letter command, each with its command.
     waiting: Vec<(Word, ConnectionId)>,
     /// Queries of the HTTP interfaces, by ticket. There is no limit here, because the HTTP interfaces limit their own
     /// queries.
@@ -29,7 +29,7 @@ pub(super) struct Askers {
 }
 
 impl Askers {
-    /// Registers a request. Returns false if too many are waiting.
+    /// Queues a connection's four-letter command. Returns `false` if too many commands are already waiting.
     pub(super) fn add(&mut self, word: Word, connection: ConnectionId) -> bool {
         let begun: usize = self.begun.values().map(|(_, askers)| askers.len()).sum();
         let has_room = begun + self.waiting.len() < ASKERS_MAX;
@@ -39,8 +39,8 @@ impl Askers {
         has_room
     }
 
-    /// Starts a run for all connections that wait for this command, and returns its ticket. Returns `None` if none
-    /// waits or a run is in progress.
+    /// Starts one run of the command `word` for all connections that wait for it. Returns the number (ticket) that
+    /// identifies the run. Returns `None` if no connection waits, or if the command is already running.
     pub(super) fn begin(&mut self, word: Word) -> Option<u32> {
         if self.begun.values().any(|(begun, _)| *begun == word) {
             return None;
@@ -56,7 +56,7 @@ impl Askers {
         Some(ticket)
     }
 
-    /// Starts a run for a query of the HTTP interfaces, and returns its ticket.
+    /// Starts a run of the command `word` for an HTTP request, and returns the run's ticket.
     pub(super) fn begin_inspection(&mut self, word: Word, reply: oneshot::Sender<Gathering>) -> u32 {
         self.inspections.retain(|_, (_, reply)| !reply.is_closed());
         let ticket = self.take_ticket();
@@ -64,7 +64,8 @@ impl Askers {
         ticket
     }
 
-    /// Completes a run if it belongs to the HTTP interfaces. Returns its command and the channel for its result.
+    /// If `ticket` belongs to a query of the HTTP interfaces, removes that query and returns its command and the
+    /// channel for its result.
     pub(super) fn end_inspection(&mut self, ticket: u32) -> Option<(Word, oneshot::Sender<Gathering>)> {
         self.inspections.remove(&ticket)
     }
@@ -75,17 +76,19 @@ impl Askers {
         ticket
     }
 
-    /// The command that runs under this ticket.
+    /// The four-letter command of the run with this ticket.
     pub(super) fn word(&self, ticket: u32) -> Option<Word> {
         self.begun.get(&ticket).map(|(word, _)| *word)
     }
 
-    /// Completes a run. Returns its command and its recipients.
+    /// Completes the run with this ticket. Returns its four-letter command and the connections that wait for the
+    /// output.
     pub(super) fn end(&mut self, ticket: u32) -> Option<(Word, Vec<ConnectionId>)> {
         self.begun.remove(&ticket)
     }
 
-    /// Removes a closed connection. Its run continues, so a client cannot cause extra runs by reconnecting repeatedly.
+    /// Removes a closed connection. A run that was started for it continues, so a client cannot cause extra runs by
+    /// reconnecting repeatedly.
     pub(super) fn forget(&mut self, connection: ConnectionId) {
         self.waiting.retain(|(_, asker)| *asker != connection);
         self.begun.values_mut().for_each(|(_, askers)| askers.retain(|asker| *asker != connection));

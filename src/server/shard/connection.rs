@@ -4,8 +4,8 @@
 //! A read that follows a pending write waits in [`Connection::queue`]. It runs once the write is answered, against the
 //! version of the tree that contains the write.
 //!
-//! A read that may take a long time is not queued. Instead, the shard stops reading from the connection until the
-//! writes are answered, and then runs the read.
+//! A read that may take a long time is not queued. Instead, the shard takes no more requests from the socket until the
+//! earlier writes are answered, and then runs the read.
 //!
 //! **Bounds.** The shard stops reading from a connection while its queue holds [`QUEUE_MAX`] requests,
 //! [`QUEUE_PAUSE_BYTES`] bytes or [`WAITING_READS_MAX`] reads. It closes the connection at [`OUT_MAX_BYTES`] of unsent
@@ -55,16 +55,17 @@ const OUT_KEEP_BYTES: usize = 4096;
 /// The largest output buffer that is kept after its contents were sent. A client that pipelines requests refills the
 /// buffer at once, so keeping it saves an allocation.
 pub(super) const OUT_REUSE_BYTES: usize = 64 << 10;
-/// Reading from a connection pauses at this many bytes of pending writes and queued reads.
+/// The shard stops reading from a connection while its unanswered writes and queued reads total at least this many
+/// bytes.
 pub(super) const QUEUE_PAUSE_BYTES: usize = 4 << 20;
 
-/// Reading from a connection pauses at this many queued reads. The limit bounds memory: all queued reads are answered
-/// as soon as the write before them completes, even if the client is not reading. Each response can hold a maximum-size
-/// znode. Reads that may take a long time ([`read::is_long`]) are never queued: see
-/// [`Connection::waits_with_long_read`].
+/// The shard stops reading from a connection that has this many queued read requests. The limit bounds memory: all
+/// queued reads are answered as soon as the write before them completes, even if the client does not read its
+/// responses. Each response can hold a maximum-size znode. Reads that may take a long time ([`read::is_long`]) are
+/// never queued: see [`Connection::waits_with_long_read`].
 pub(super) const WAITING_READS_MAX: usize = 64;
 
-/// A connection is closed beyond this many bytes of unsent responses and events. No single response is this large.
+/// A connection is closed if its unsent responses and events exceed this many bytes. No single response is this large.
 pub(super) const OUT_MAX_BYTES: usize = 256 << 20;
 
 /// The life cycle of a connection.
@@ -81,16 +82,16 @@ pub(super) enum Stage {
     /// The session moved to another server at the given time
     /// ([`ToShard::Left`](crate::replica::message::ToShard::Left)).
     Left(Instant),
-    /// No more requests are executed. The connection closes once the pending ones are answered.
+    /// No more requests are executed. The connection closes once the requests in progress are answered.
     Finishing,
-    /// The connection closes once `out` is sent. Nothing more is read.
+    /// The shard reads no more requests, and closes the connection once the output buffer `out` is sent.
     Ending,
 }
 
 /// A request that is not answered yet.
 #[derive(Debug)]
 pub(super) enum Queued {
-    /// A write, or a sync, on its way through the replica.
+    /// A write or a sync that waits for the replica's response.
     Write {
         xid: Xid,
         op: OpCode,
@@ -98,7 +99,7 @@ pub(super) enum Queued {
         len: usize,
         received: Instant,
     },
-    /// A request that waits for the writes before it.
+    /// A read that waits for the connection's earlier writes.
     Read { xid: Xid, op: OpCode, body: SmallVec<[u8; 64]>, received: Instant },
     /// A finished response that waits for earlier requests.
     Answer {
@@ -158,7 +159,7 @@ impl ConnectionStats {
     }
 }
 
-/// One connection.
+/// The shard's state for one client connection.
 #[derive(Debug)]
 pub(super) struct Connection {
     pub(super) id: ConnectionId,
@@ -170,25 +171,25 @@ pub(super) struct Connection {
     /// Whether the connect request had the optional `readOnly` byte. If so, the connect response includes it too.
     pub(super) has_read_only: bool,
     pub(super) identities: Identities,
-    /// Its SASL exchange, once it has begun.
+    /// The state of the SASL exchange. `None` until the client begins one.
     pub(super) sasl: Option<Box<DigestMd5>>,
     /// `None` for a plaintext connection.
     pub(super) tls: Option<Box<Secured>>,
-    /// See [`Connection::queue`].
+    /// The unanswered requests, in arrival order. See [`Connection::queue`].
     queue: VecDeque<Queued>,
     /// Total size of the requests in `queue`.
     queue_bytes: usize,
     /// Number of reads in `queue`.
     waiting_reads: usize,
-    /// The shard's totals.
+    /// The load counters that all connections of the shard share.
     load: Rc<Load>,
     /// The arrival time of the request that is waiting for the lease.
     pub(super) held_since: Option<Instant>,
-    /// Reading is paused because of a limit of the whole shard.
+    /// Whether reading from this connection is paused because a shard-wide limit has been reached.
     pub(super) waits_for_room: bool,
-    /// Whether the next request is a read that may take a long time. If so, reading pauses until the pending writes are
-    /// answered. Such a read is not queued, because the queued reads of all connections run together, without yielding,
-    /// when their writes complete. Slow reads would then block the shard.
+    /// Whether the next request is a slow read that must wait for earlier writes. If so, the shard takes no more
+    /// requests from this connection until those writes are answered. A slow read is not queued, because it would block
+    /// the shard: when writes complete, the queued reads of all connections run without yielding.
     pub(super) waits_with_long_read: bool,
     /// This connection's contribution to [`Load::held`].
     held: usize,
@@ -200,13 +201,14 @@ pub(super) struct Connection {
     unfreed: usize,
     /// Bytes in the socket's receive buffer at the last check: see [`Connection::has_unread_news`].
     unread: usize,
-    /// Output that is sent before `out`, during a large fan-out of watch events.
+    /// Output that must be sent before `out`. It is used when a large batch fires many watches.
     pub(super) deferred: Option<Box<Deferred>>,
     /// Frames to send.
     pub(super) out: Vec<u8>,
-    /// A writer task is waiting for the socket and will send `out`.
+    /// Whether a writer task is waiting for the socket to become writable. That task will send `out`.
     pub(super) is_writing: bool,
-    /// The reader task, while it waits for the handshake or for the queue or `out` to shrink.
+    /// Wakes the reader task. Set while that task waits for the handshake to finish, or for the request queue or `out`
+    /// to shrink.
     pub(super) reader: Option<Waker>,
     /// Whether the connection is listed for the flush at the end of this turn.
     pub(super) is_dirty: bool,
@@ -310,13 +312,13 @@ impl Connection {
         self.out.len() + self.deferred.as_ref().map_or(0, |deferred| deferred.bytes())
     }
 
-    /// Bytes of unsent output and of unhandled input. This includes watch events that are shared with other
-    /// connections.
+    /// The total bytes of unsent output and unhandled input. The output includes watch events whose buffer is shared
+    /// with other connections.
     pub(super) fn backlog(&self) -> usize {
         self.out_bytes() + self.in_writer + self.read_ahead
     }
 
-    /// Whether the shard should keep reading requests although it does not execute them yet.
+    /// Whether the shard should keep reading this connection's requests even though it cannot execute them yet.
     pub(super) fn reads_ahead(&self) -> bool {
         self.stage == Stage::Open
             && self.back_pressure().reads_ahead()
@@ -324,7 +326,7 @@ impl Connection {
             && self.load.allows_reading_ahead()
     }
 
-    /// Records how many request bytes are received but not handled.
+    /// Records how many request bytes have been read from the client but not handled yet.
     pub(super) fn set_read_ahead(&mut self, len: usize) {
         if self.read_ahead != len {
             self.read_ahead = len;
@@ -334,7 +336,8 @@ impl Connection {
 
     /// Whether the client counts as alive while its request waits for the server's lease to be renewed. Some clients do
     /// not ping while they wait for a response, so silence is tolerated for one session timeout. After that, the client
-    /// counts as alive only if new data arrives. Otherwise a dead client would keep its session and its locks.
+    /// counts as alive only if new data arrives. Without this limit, a dead client would keep its session and its
+    /// locks.
     pub(super) fn is_alive_while_held(&mut self, now: Instant) -> bool {
         let timeout_ms = u128::from(self.timeout_ms.unsigned_abs());
         self.held_since.is_some_and(|since| self.has_unread_news() || now.since(since).as_millis() <= timeout_ms)
@@ -393,7 +396,7 @@ impl Connection {
         self.load.unfreed.update(|bytes| bytes - freed);
     }
 
-    /// Forgets the pending requests of a connection that gets no more responses.
+    /// Forgets the queued requests of a connection that will get no more responses.
     pub(super) fn abandon_queue(&mut self) {
         let multis: usize = self.queue.drain(..).filter_map(|request| request.multi_len()).sum();
         self.load.abandoned_multi_bytes.update(|bytes| bytes + multis);
@@ -401,12 +404,12 @@ impl Connection {
         (self.queue_bytes, self.waiting_reads) = (0, 0);
     }
 
-    /// Whether the oldest pending request can be answered without waiting for the replica.
+    /// Whether the oldest queued request can be answered without waiting for the replica.
     pub(super) fn is_ready_next(&self) -> bool {
         self.queue.front().is_some_and(|request| !request.is_write())
     }
 
-    /// Queues a write that is sent to the replica and waits for its response.
+    /// Queues an entry for a write that goes to the replica. The entry waits in the queue for the replica's response.
     pub(super) fn enqueue_write(&mut self, xid: Xid, op: OpCode, body_len: usize, received: Instant) {
         self.enqueue(Queued::Write { xid, op, len: body_len + self.identities.bytes(), received });
     }
@@ -432,7 +435,7 @@ impl Connection {
         !self.out.is_empty() || self.deferred.is_some() || self.tls.as_ref().is_some_and(|tls| tls.has_output())
     }
 
-    /// Wakes the reader if it waits and has something to do.
+    /// Wakes the task that reads this connection's requests, if that task is allowed to continue.
     pub(super) fn resume(&mut self) {
         if !self.is_paused() || self.reads_ahead() {
             self.wake_reader();
@@ -469,7 +472,7 @@ impl Connection {
             tls.forget();
         }
         // Stop counting the writer task's data now. The socket is shut down, so the task drops the data when it next
-        // runs. Until then, the data could push the shard over its limit and close other connections.
+        // runs. If it counted until then, the shard could exceed its limit and close other connections.
         self.in_writer = 0;
         self.unfreed += self.read_ahead;
         self.load.unfreed.update(|bytes| bytes + self.read_ahead);

@@ -25,8 +25,8 @@ use super::load::Load;
 /// from the client count too.
 const SLICE_BYTES: usize = 16 << 10;
 
-/// Limits the ACL checks that a connection makes between two yields. Each check counts as one lookup for each of the
-/// client's identities. The limit is approximate.
+/// The approximate limit on ACL lookups that a connection's task makes before it yields. One ACL check counts as one
+/// lookup per client identity.
 const SLICE_LOOKUPS: usize = 64;
 
 /// The encoded events of one burst (a group of changes whose watches fire together). The block counts once towards the
@@ -40,7 +40,7 @@ pub(super) struct Block {
     acls: Vec<Arc<AclEntry>>,
     /// The size of `frames` and `events`.
     own_bytes: usize,
-    /// `own_bytes` plus the size of the ACLs in `acls`. An ACL that another block had already counted is left out.
+    /// `own_bytes` plus the size of the ACLs in `acls`, except ACLs that another block already counted.
     bytes: usize,
     load: Rc<Load>,
 }
@@ -68,7 +68,7 @@ impl Block {
         Rc::new(Self { frames, events, acls, own_bytes, bytes, load })
     }
 
-    /// The memory that the block keeps in use.
+    /// The bytes of memory that this block holds, including the ACLs that it refers to.
     pub(super) const fn bytes(&self) -> usize {
         self.bytes
     }
@@ -85,7 +85,7 @@ impl Drop for Block {
 enum Piece {
     /// Responses and events that only this connection gets.
     Own(Vec<u8>),
-    /// The events in a block that this connection has not handled yet.
+    /// A shared block, and the set of its events that this connection has not handled yet.
     Shared(Rc<Block>, Events),
 }
 
@@ -96,7 +96,7 @@ pub(super) struct Copied {
     pub(super) bytes: u64,
 }
 
-/// The work of one connection between two yields.
+/// Copies watch events for one connection. It counts bytes and ACL lookups, to limit the work between two yields.
 struct Slice<'a> {
     identities: &'a [Id<'a>],
     auth: &'a auth::Options,
@@ -140,9 +140,9 @@ pub(super) struct Deferred {
     /// The next bytes to send.
     pub(super) ready: Vec<u8>,
     pieces: VecDeque<Piece>,
-    /// Bytes in [`Piece::Own`].
+    /// The total number of bytes in all [`Piece::Own`] pieces.
     own: usize,
-    /// Bytes of the blocks that the pieces keep in memory.
+    /// Bytes in the shared blocks of events that `pieces` refers to, and therefore keeps in memory.
     pinned: usize,
 }
 
@@ -169,7 +169,8 @@ impl Deferred {
     }
 
     /// If `ready` is empty, copies the next slice of output into it. `ready` stays empty if the ACLs hide all events of
-    /// that slice from the client. Once the last piece has been handled, the connection's remaining output is in `out`.
+    /// that slice from the client. When `pieces` is used up, moves all remaining output to `out` and sets `deferred` to
+    /// `None`.
     pub(super) fn advance(
         deferred: &mut Option<Box<Self>>,
         out: &mut Vec<u8>,

@@ -19,42 +19,44 @@ use super::{LENGTH_FIELD_LEN, State};
 /// Events are copied to each watcher until the turn has produced this many bytes. Copying this much takes about 3 ms.
 const COPIED_BYTES_MAX: usize = 512 << 10;
 
-/// Changes fire one by one until a turn has visited this many watches, and in bursts after that. Visits have their own
-/// limit because they take time even if they produce no event.
+/// The number of watches that a turn may visit while it fires changes one by one. The remaining changes fire in bursts.
+/// `COPIED_BYTES_MAX` alone is not enough, because visiting a watch takes time even if it produces no event.
 const STEPS_MAX: usize = 16 << 10;
 
 /// The size of an event's frame without its path.
 const EVENT_BYTES: usize = 32;
 
-/// A burst fires when the paths of its changes total this many bytes. The limit is needed because a watcher that waits
-/// for just one event keeps the whole burst in memory.
+/// A burst stops collecting changes and fires when their paths total this many bytes. The limit is needed because the
+/// whole burst stays in memory as long as any watcher still has to copy one of its events.
 const BURST_BYTES_MAX: usize = 256 << 10;
 
-/// The watch events of one batch. Some events may be held back until their burst fires. So call [`State::tell_pending`]
-/// before a response is added to a connection, and [`State::fire_pending`] before any watch is set or removed.
+/// The watch events of one batch. Some events may be held back to be fired together, as a burst. They must stay in
+/// order with other operations. So call [`State::tell_pending`] before adding a response to a connection, and
+/// [`State::fire_pending`] before setting or removing any watch.
 #[derive(Default)]
 pub(super) struct FanOut<'c> {
     hearers: Hearers,
-    /// A reusable list of one change's watchers.
+    /// The watchers of the current change. The list is reused to avoid allocations.
     hearing: Vec<Watcher>,
-    /// The changes that wait for their burst. `None` until this turn reaches its limit for firing changes one by one.
+    /// The changes that will fire together in the next burst. `None` until this turn reaches its limit for firing
+    /// changes one by one.
     pending: Option<Box<Pending<'c>>>,
 }
 
-/// Changes that have not fired yet.
+/// Tree changes whose watches have not fired yet.
 #[derive(Default)]
 struct Pending<'c> {
     burst: Burst,
-    /// The change of each event in `burst`.
+    /// For each event in `burst`, the change that caused it.
     changes: Vec<&'c Change>,
     path_bytes: usize,
-    /// Bytes of events that were copied to single watchers before their burst fired, because a response had to follow
-    /// them.
+    /// The total size in bytes of the events that were copied to a watcher early, before the burst fired. An early copy
+    /// is needed when the watcher gets a response, because its events must arrive first.
     taken_bytes: usize,
 }
 
 impl State {
-    /// Sends the event of `change` to its watchers, now or with its burst.
+    /// Sends the event of `change` to its watchers, either now or later as part of a burst.
     pub(super) fn fire<'c>(&mut self, options: &ShardOptions, fan_out: &mut FanOut<'c>, change: &'c Change) {
         if fan_out.pending.is_some()
             || self.turn.watch_steps > STEPS_MAX
@@ -89,11 +91,12 @@ impl State {
         }
     }
 
-    /// Sends the pending events of one watcher.
+    /// Sends one watcher its events from the burst that has not fired yet.
     #[inline]
     pub(super) fn tell_pending(&mut self, options: &ShardOptions, fan_out: &mut FanOut<'_>, watcher: Watcher) {
         let Some(pending) = &mut fan_out.pending else { return };
-        // Every watcher may have a response and so need its own copies. Past the limit, fire the whole burst instead.
+        // Serving watchers one by one copies the events for each of them. Once these copies exceed the limit, fire the
+        // whole burst for all watchers instead.
         if pending.taken_bytes > COPIED_BYTES_MAX {
             return self.fire_pending(options, fan_out);
         }
@@ -103,7 +106,7 @@ impl State {
         }
     }
 
-    /// Sends all pending events.
+    /// Sends the watch events of the pending burst to all of their watchers.
     pub(super) fn fire_pending(&mut self, options: &ShardOptions, fan_out: &mut FanOut<'_>) {
         let Some(pending) = &mut fan_out.pending else { return };
         let mut fired = pending.burst.fire(&mut self.watches);
@@ -111,8 +114,8 @@ impl State {
         for (at, change) in pending.changes.iter().enumerate() {
             self.count_watchers(change, fired.count(at));
         }
-        // A watcher that shares none of its events with other watchers gets copies of them. A reference would keep the
-        // whole block in memory.
+        // A watcher that shares none of its events with other watchers gets copies of them. A reference to the shared
+        // block would keep all events of that block in memory.
         let shared = fired.shared();
         for (watcher, events) in fired.watchers.extract_if(.., |(_, events)| *events & shared == 0) {
             positions(events).for_each(|at| self.tell(options, pending.changes[at], watcher, &mut fan_out.hearers));
@@ -140,7 +143,8 @@ impl State {
         self.count_sent(watcher.0);
     }
 
-    /// Encodes the events of `changes` once, and adds each watcher's selection of them to its output.
+    /// Encodes the events of `changes` once, into a shared block. Then queues for each watcher the events that are in
+    /// its bit set.
     #[inline(never)]
     fn share(&mut self, changes: &[&Change], watchers: &[(Watcher, Events)]) {
         if watchers.is_empty() {
@@ -157,7 +161,7 @@ impl State {
         }
     }
 
-    /// Records the number of a change's watchers, if it has any.
+    /// Records in the metrics how many watchers a change has. Changes without watchers are not recorded.
     fn count_watchers(&mut self, change: &Change, watchers: u64) {
         let measure = match change.event {
             _ if watchers == 0 => return,

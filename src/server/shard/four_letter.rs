@@ -1,8 +1,9 @@
-//! Four-letter commands. A shard answers at once if it has the data. Otherwise it asks the replica, which collects a
-//! part from every shard.
+//! Answers four-letter commands. A shard answers at once if it has the data. Otherwise it asks the replica, which
+//! collects the data from every shard.
 //!
 //! Output that is long or needs file access is built on a helper thread, so that it does not delay the shard's clients.
-//! Requests that arrive meanwhile share the next run: see [`super::askers`].
+//! Further requests for the same command wait until that work ends. The output is then built once more for all of them
+//! (see [`super::askers`]).
 
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -25,8 +26,8 @@ use super::gathering::{Gathering, ShardPart, mode};
 use super::watch_list::WatchList;
 use super::{Shard, SharedCounts, State, ToShardInbox};
 
-/// How many copies of a list of watches exist while it is formatted. Together these copies must fit into the memory
-/// limit for unsent responses.
+/// The number of copies of a watch list that exist in memory while the list is being formatted. Together, these copies
+/// must fit within the memory limit for unsent responses.
 const LISTING_COPIES: usize = 4;
 
 /// Whether the command's output must be built on a helper thread.
@@ -56,7 +57,8 @@ fn question(word: Word) -> Option<Question> {
 }
 
 impl Shard {
-    /// Sends the output to all its recipients. Yields after each, because the output may be long.
+    /// Sends a four-letter command's output to every connection that waits for it. Yields after each connection,
+    /// because the output may be long.
     pub(super) fn tell_askers(self: &Rc<Self>, ticket: u32, text: String) {
         let askers = self.state.borrow_mut().end_word(self, ticket);
         let shard = self.clone();
@@ -117,7 +119,8 @@ impl State {
         }
     }
 
-    /// Starts the next run of a command, if a connection is waiting and no run is in progress.
+    /// Starts executing the command `word` for the connections that wait for its output. Does nothing if no connection
+    /// waits, or if the command is already running.
     fn begin_word(&mut self, shard: &Shard, word: Word) {
         let Some(ticket) = self.askers.begin(word) else { return };
         // The server may have stopped serving while these connections waited.
@@ -128,14 +131,16 @@ impl State {
         self.gather(shard, word, ticket);
     }
 
-    /// Completes a run and returns its recipients. Starts the next run for requests that arrived meanwhile.
+    /// Completes one run of a four-letter command and returns the connections that wait for its output. If the command
+    /// was requested again during that run, starts the next run.
     fn end_word(&mut self, shard: &Shard, ticket: u32) -> Vec<ConnectionId> {
         let Some((word, askers)) = self.askers.end(ticket) else { return Vec::new() };
         self.begin_word(shard, word);
         askers
     }
 
-    /// Sends a short output to all its recipients.
+    /// Completes the command run that `ticket` identifies, and sends its short output, `text`, to every connection that
+    /// waits for it.
     fn say_to_all(&mut self, shard: &Shard, ticket: u32, text: &str) {
         self.end_word(shard, ticket).into_iter().for_each(|asker| self.say_to(asker, text));
     }
@@ -145,7 +150,7 @@ impl State {
         watched.add_slice(&self.watches, |watcher| Some(self.connections.get_mut(watcher.0)?.session))
     }
 
-    /// Sends this shard's part of an answer to the replica.
+    /// Sends the replica this shard's share of the answer to a query.
     pub(super) fn send_part(&mut self, options: &ShardOptions, ask: Ask, watched: WatchList) {
         let part = self.part(options, ask.question, watched);
         self.outgoing.items.push(ShardItem::Told(ask, part));
@@ -175,10 +180,10 @@ impl State {
         }))
     }
 
-    /// Builds a command's output once all data is gathered.
+    /// Builds the output of a four-letter command or an HTTP query, once all its data has been gathered.
     pub(super) fn answer_word(&mut self, shard: &Shard, ticket: u32, gathered: Option<Arc<Gathered>>) {
         if let Some((word, reply)) = self.askers.end_inspection(ticket) {
-            // The send fails if the query has timed out.
+            // Ignore a failed send: it only means that the query has timed out.
             let _ = reply.send(self.gathering(shard, word, gathered));
             return;
         }
@@ -202,7 +207,8 @@ impl State {
         }
     }
 
-    /// Starts a query of the HTTP interfaces.
+    /// Starts collecting the data for the command `word` on behalf of the HTTP interfaces. The result is sent to
+    /// `reply`.
     pub(super) fn inspect(&mut self, shard: &Shard, word: Word, reply: oneshot::Sender<Gathering>) {
         let ticket = self.askers.begin_inspection(word, reply);
         self.gather(shard, word, ticket);
@@ -234,7 +240,7 @@ impl State {
         }
     }
 
-    /// The part of the server's status that this shard has locally.
+    /// Builds a status from only the information that is available on this shard.
     fn status_of_one(&self, shard: &Shard, word: Word) -> Status {
         let (about, shared) = (&shard.options.about, &shard.shared);
         let mut status = Status {
@@ -275,7 +281,7 @@ impl State {
         }
     }
 
-    /// Like `say`, if the connection still exists.
+    /// Sends `text`, then closes the connection. Does nothing if the connection no longer exists.
     fn say_to(&mut self, id: ConnectionId, text: &str) {
         if self.connection(id).is_some() {
             self.say(id.slot, text);
@@ -283,8 +289,8 @@ impl State {
     }
 }
 
-/// The server information for a command's output. It is the information from startup, updated with the current
-/// membership, role and quorum and election ports if the ensemble has been reconfigured.
+/// Returns the server information that commands print. It is collected at startup. After a reconfiguration, the result
+/// has the current membership, role, quorum port and election port.
 fn told(about: &About, shared: &SharedCounts) -> admin::status::About {
     let mut told = about.told.clone();
     let configuration = shared.configuration.lock().unwrap_or_else(PoisonError::into_inner).clone();

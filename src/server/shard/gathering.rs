@@ -31,17 +31,17 @@ pub(super) struct ShardPart {
     pub(super) watched: WatchList,
 }
 
-/// The reports for one command, not yet merged. It can move to another thread, because merging can be slow.
+/// The reports for one command, not yet merged. Merging can be slow, so this struct can be sent to another thread.
 pub struct Gathering {
     pub(super) word: Word,
-    /// The data that the shard has locally.
+    /// The status data that this shard can provide without asking other threads.
     pub(super) status: Status,
     pub(super) version: Version,
     pub(super) standing: Standing,
     pub(super) is_serving: bool,
     /// When the server took its current role.
     pub(super) since: Instant,
-    /// See [`Gathering::is_too_large`].
+    /// The size limit for a watch listing, in bytes. See [`Gathering::is_too_large`].
     pub(super) listing_bytes_max: usize,
     /// The reports of the replica and all shards, if the command needs them.
     pub(super) gathered: Option<Arc<Gathered>>,
@@ -55,7 +55,7 @@ pub struct Gathering {
 pub struct Observation {
     /// The parts of the status that the command needs ([`admin::needs`]).
     pub status: Status,
-    /// The committed tree. It retains memory while writes continue, so do not keep it for long.
+    /// The committed tree. Do not hold it for long, because it keeps data in memory that later writes have replaced.
     pub version: Version,
     /// The server's role.
     pub standing: Standing,
@@ -103,7 +103,8 @@ impl Gathering {
         }
     }
 
-    /// Reads the values that come from the file system.
+    /// Reads the status values that need file access: memory use, directory sizes and open files. Reads only those that
+    /// the command needs.
     fn read_files(&mut self) {
         let needs = admin::needs(self.word);
         let memory = |(resident, most): (u64, u64)| MemoryStatus {
@@ -161,13 +162,14 @@ impl Gathering {
         status.monitor.auth_failed = stats.auth_failed;
         status.monitor.global_sessions = gathered.replica.session_count;
         status.digests = gathered.replica.digests.clone();
-        // The role may have changed since the command began. Use the replica's report, so the output is consistent.
+        // The server's role may have changed since the command began. Take it from the replica's report, so that the
+        // output is consistent.
         if let Some(ensemble) = &gathered.replica.ensemble {
             self.standing = ensemble.standing;
             self.is_serving &= ensemble.standing != Standing::Looking;
             status.server.mode = mode(ensemble.standing);
             if ensemble.standing == Standing::Leading {
-                // Before its first transaction, a leader reports the start of its epoch, as in Apache.
+                // Like Apache, a leader reports the start of its epoch as its zxid until it has created a transaction.
                 status.server.zxid = status.server.zxid.max(Zxid::new(ensemble.epoch, 0));
             }
             status.ensemble = Some(ensemble_status(ensemble, &gathered.replica, self.since));

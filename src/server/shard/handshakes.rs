@@ -1,9 +1,10 @@
 //! Scheduling and eviction of a shard's TLS handshakes.
 //!
-//! A step of a handshake takes about a millisecond: the server signs, or checks the client's certificate. When hundreds of clients
-//! connect at once, these steps would run one after the other, and connected clients would wait for all of them. So a shard runs
-//! the steps in the order in which the clients' messages arrived, and lets all other ready tasks run after each time slice. On a busy shard the
-//! time slice is longer, so that handshakes get about a fifth of the core.
+//! A step of a handshake takes about a millisecond, because the server creates a signature or verifies the client's
+//! certificate. If hundreds of such steps ran without a break, they would delay the clients that are already connected.
+//! So a shard runs the steps in time slices, and lets all other ready tasks run after each slice. The steps run in the
+//! order in which the clients' messages arrived. On a busy shard the time slice is longer, so that handshakes get about
+//! a fifth of the core.
 //!
 //! The time slice is measured in elapsed time, not in steps. A client that sends its messages byte by byte causes many
 //! steps, but hardly any work.
@@ -33,11 +34,11 @@ const MESSAGE_MAX: Duration = Duration::from_secs(1);
 /// signature. Buffering a partial message takes far less, so many such cheap steps fit into one slice.
 const WORK_MIN: Duration = Duration::from_micros(200);
 
-/// Maximum time slice. It adds to the latency of all other tasks.
+/// Maximum time slice for handshake steps. All other tasks wait during a slice, so it adds to their latency.
 const WORK_MAX: Duration = Duration::from_millis(4);
 
-/// On a busy shard, the other tasks together get this many times as much time as the handshakes. If handshakes got a
-/// smaller share, clients that fail over to a busy shard would time out.
+/// On a busy shard, the ratio of the other tasks' time to the handshakes' time. If handshakes got a smaller share,
+/// clients that fail over to a busy shard would time out.
 const TIME_OF_OTHERS: u32 = 4;
 
 #[derive(Default)]
@@ -45,7 +46,7 @@ pub(super) struct Handshakes {
     next: Cell<u64>,
     /// Time spent on handshake steps in the current time slice.
     worked: Cell<Duration>,
-    /// The current time slice.
+    /// The length of the current time slice.
     work_max: Cell<Duration>,
     /// Handshakes that are ready for a step, in arrival order. The first one runs.
     line: RefCell<BTreeMap<u64, Option<Waker>>>,
@@ -72,7 +73,7 @@ impl Drop for Place {
     }
 }
 
-/// An entry in `silent`, removed on drop.
+/// Marks a handshake as waiting for its client. Dropping this guard removes its entry from `Handshakes::silent`.
 struct Silence<'a>(&'a Handshakes, (Instant, u64));
 
 impl Drop for Silence<'_> {
@@ -86,8 +87,8 @@ impl Handshakes {
         self.next.replace(self.next.get() + 1)
     }
 
-    /// Runs `step` after the steps of other handshakes that were queued before it. If it uses up the time slice, the
-    /// next step waits until all other ready tasks have run.
+    /// Runs `step` after all handshake steps that were queued earlier. If `step` uses up the time slice, the next
+    /// queued step waits until all other ready tasks have run.
     pub(super) async fn step<T>(self: &Rc<Self>, step: impl FnOnce() -> T) -> T {
         let place = Place { handshakes: self.clone(), number: self.number() };
         self.line.borrow_mut().insert(place.number, None);
@@ -126,8 +127,8 @@ impl Handshakes {
         read
     }
 
-    /// Closes the connection with the longest wait for a message, if that wait is at least [`MESSAGE_MAX`]. Returns
-    /// whether it closed one.
+    /// Closes the connection whose client has kept the server waiting longest for a handshake message. Does nothing if
+    /// that wait is shorter than [`MESSAGE_MAX`]. Returns whether it closed a connection.
     pub(super) fn give_way(&self) -> bool {
         let mut silent = self.silent.borrow_mut();
         let Some(longest) = silent.first_entry() else { return false };
@@ -158,7 +159,8 @@ mod tests {
     use super::*;
     use crate::rt::executor::{self, spawn};
 
-    /// Counts how often other tasks run during the steps.
+    /// Runs `step` as a handshake step in each of `steps` tasks. Returns how often another task got to run before they
+    /// all finished.
     async fn pauses(steps: usize, step: fn()) -> usize {
         let (handshakes, left) = (Rc::<Handshakes>::default(), Rc::new(Cell::new(steps)));
         for _ in 0..steps {

@@ -1,5 +1,5 @@
 //! The authenticated identities of a connection. Their size is bounded, because every write carries them to the replica
-//! and on to the leader. An `auth` entry in an ACL also expands to them.
+//! and on to the leader. They are also copied into any ACL that has an `auth` entry.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub(super) struct TooMany {
     pub(super) is_first: bool,
 }
 
-/// The identities, in the order of [`auth::add_identity`].
+/// A client's identities, in the order in which [`auth::add_identity`] keeps them.
 #[derive(Debug)]
 pub(super) struct Identities {
     all: Arc<[Id<'static>]>,
@@ -59,7 +59,7 @@ impl Identities {
         self.bytes
     }
 
-    /// A shared copy to attach to a request.
+    /// Returns a shared reference to all identities, to attach to a request.
     pub(super) fn share(&self) -> Arc<[Id<'static>]> {
         self.all.clone()
     }
@@ -85,8 +85,8 @@ mod tests {
         vec![Id::new("digest", format!("{user}:D/InIHSb7yEEbrWz8b9l71RjZJU="))]
     }
 
-    /// The limit must allow this many credentials. If one is rejected, the client reconnects and sends them all again
-    /// (python-zk/kazoo#172).
+    /// The identity limit must allow a thousand credentials. If the server rejects one, the client reconnects and sends
+    /// them all again (python-zk/kazoo#172).
     #[test]
     fn a_gateway_may_have_a_thousand_credentials() {
         let mut identities = Identities::new(vec![Id::new("ip", "10.0.0.1")]);

@@ -17,7 +17,7 @@ use crate::replica::message::Standing;
 use crate::server::options::ShardOptions;
 use crate::time::Instant;
 
-/// The lease as the replica grants it to all shards.
+/// The lease that the replica extends and all shards read.
 #[derive(Debug, Default)]
 pub(in crate::server) struct Lease {
     until: AtomicU64,
@@ -26,9 +26,9 @@ pub(in crate::server) struct Lease {
 }
 
 impl Lease {
-    /// Extends the lease, and returns whether the shards must be woken. The replica must first send its pending
-    /// messages to the shards. A shard can then process them, for example session closures, before it uses the new
-    /// lease.
+    /// Extends the lease, and returns whether the shards must be woken. Before calling this, the replica must send the
+    /// messages that it has queued for the shards. This lets a shard process those messages, such as session closures,
+    /// before it uses the new lease.
     pub(in crate::server) fn grant(&self, until: Instant) -> bool {
         self.until.store(until.0, Ordering::SeqCst);
         self.is_awaited.load(Ordering::SeqCst) && self.is_awaited.swap(false, Ordering::SeqCst)
@@ -40,7 +40,8 @@ impl Lease {
 
     /// Makes the next [`Lease::grant`] wake the shards. Returns the end of the current lease.
     fn await_next(&self) -> Instant {
-        // This stores, then loads, and `grant` does too. So one sees the other's store, and no wake-up is lost.
+        // This function sets `is_awaited` and then reads `until`. `grant` writes `until` and then reads `is_awaited`.
+        // So at least one of them sees the other's write, and no wake-up is lost.
         self.is_awaited.store(true, Ordering::SeqCst);
         self.until()
     }
@@ -95,7 +96,8 @@ impl Shard {
         let until = self.shared.lease.until();
         if turn_end <= until {
             self.state.borrow_mut().lease = until;
-            // First process the session closures that the replica sent before it granted this lease.
+            // Before answering clients, process the session closures that the replica sent before it granted this
+            // lease.
             self.take_inbox();
             self.state.borrow_mut().is_silent = false;
         }

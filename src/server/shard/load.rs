@@ -1,4 +1,4 @@
-//! The memory that all connections of a shard occupy together.
+//! Tracks the total memory that a shard's connections use.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -10,28 +10,27 @@ use crate::tree::AclEntry;
 /// Bytes buffered by all connections of a shard.
 #[derive(Debug)]
 pub(super) struct Load {
-    /// Bodies of requests that are not answered yet.
+    /// The size of the bodies of all unanswered requests.
     pub(super) queued: Cell<usize>,
     /// `multi_bytes` is the size of all unanswered `multi` requests. `abandoned_multi_bytes` is the part of it that
     /// belongs to closed connections.
     pub(super) multi_bytes: Cell<usize>,
     pub(super) abandoned_multi_bytes: Cell<usize>,
-    /// Unsent responses and events, and requests that are incomplete or were read ahead.
+    /// Bytes of unsent responses and events, and of requests that are incomplete or were read ahead.
     pub(super) held: Cell<usize>,
     /// Bytes of requests in the buffers of closed connections, until their tasks free them. They are not included in
     /// `held`.
     pub(super) unfreed: Cell<usize>,
-    /// For each ACL that unsent events keep in memory: the number of references to it. The key is the ACL's memory
-    /// address.
+    /// The reference count of each ACL that unsent watch events keep in memory. The key is the ACL's memory address.
     acl_holders: RefCell<BTreeMap<usize, usize>>,
     held_max: usize,
-    /// The sum of `held` over all shards, and its limit.
+    /// `held_by_all` is the sum of `held` over all shards. `held_by_all_max` is the limit for that sum.
     held_by_all: Arc<AtomicUsize>,
     held_by_all_max: usize,
 }
 
 impl Load {
-    /// `held_max` is this shard's share of the server's limit.
+    /// `held_max` is this shard's share of the server-wide limit on `held` bytes.
     pub(super) fn new(held_max: usize, shards: usize, held_by_all: Arc<AtomicUsize>) -> Self {
         let held_by_all_max = held_max.saturating_mul(shards);
         Self {
@@ -47,7 +46,8 @@ impl Load {
         }
     }
 
-    /// Whether connections must be closed: this shard exceeds its share, and all shards together exceed the limit.
+    /// Whether connections must be closed to free memory. This is the case if this shard exceeds its share of the
+    /// server's limit, and all shards together exceed that limit.
     pub(super) fn is_too_much(&self) -> bool {
         self.held.get() > self.held_max && self.held_by_all.load(Ordering::Relaxed) > self.held_by_all_max
     }
@@ -64,8 +64,8 @@ impl Load {
         self.unfreed.get() > self.held_max / 16
     }
 
-    /// Records that unsent events keep `acl` in memory. It counts once, however many events refer to it. Returns the
-    /// bytes that were added to the load.
+    /// Records that unsent events keep `acl` in memory. Each ACL is counted only once, no matter how many events refer
+    /// to it. Returns the number of bytes that this call added to the load.
     pub(super) fn hold_acl(&self, acl: &Arc<AclEntry>) -> usize {
         let mut all = self.acl_holders.borrow_mut();
         let holders = all.entry(Arc::as_ptr(acl).addr()).or_default();
@@ -89,7 +89,8 @@ impl Load {
     /// Records that a connection's backlog changed from `before` to `now` bytes.
     pub(super) fn book(&self, before: usize, now: usize) {
         self.held.update(|bytes| bytes - before + now);
-        // If the backlog shrank, the difference wraps, so adding it subtracts. The total may wrap, but only briefly.
+        // If the backlog shrank, the difference wraps around, and adding it lowers the total. The total itself may wrap
+        // around, but only briefly.
         self.held_by_all.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
 }

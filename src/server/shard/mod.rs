@@ -108,21 +108,22 @@ pub(super) enum ToShardInbox {
     Replica(ToShard),
     /// A new connection and the kind of port that accepted it.
     Accepted(Accepted, Door),
-    /// A connection from the web console, with the identities that its user has proved. It has not passed the acceptor,
-    /// so the shard must add it to the connection counts.
+    /// A connection from the web console, with the identities that its user has proved. The connection did not come
+    /// through the acceptor, so the shard must add it to the connection counts.
     Authenticated(Accepted, Vec<Id<'static>>),
-    /// A survey for the web console, and the channel for its result.
+    /// The web console's request to inspect this shard (see `Survey`), and the channel for the result.
     Survey(Survey, oneshot::Sender<Findings>),
     /// The lease was renewed while connections waited for it.
     LeaseRenewed,
-    /// The ticket and output of a four-letter command, from a helper thread.
+    /// The output of a four-letter command, from a helper thread. The number is the ticket that identifies this run of
+    /// the command.
     Text(u32, String),
     /// A query of the HTTP interfaces, and the channel for its result.
     Inspect(Word, oneshot::Sender<Gathering>),
 }
 
-/// State shared by all shards and the acceptor. The counters use relaxed ordering: they enforce limits and do not
-/// synchronize.
+/// State shared by all shards and the acceptor. The counters use relaxed ordering, because they only enforce limits and
+/// do not synchronize access to other data.
 #[derive(Debug, Default)]
 pub(super) struct SharedCounts {
     /// Open connections by shard.
@@ -135,27 +136,27 @@ pub(super) struct SharedCounts {
     pub(super) rejected: AtomicU64,
     /// TLS handshakes in progress.
     pub(super) handshakes: AtomicU64,
-    /// The server is shutting down and accepts no new connections.
+    /// Whether the server is shutting down, and therefore accepts no new connections.
     pub(super) is_stopping: AtomicBool,
     /// The zxid of the version that the replica is publishing. It is stored before any shard receives the version, so
     /// no shard is ever ahead of it.
     pub(super) newest: AtomicI64,
     /// Bytes of unsent responses and events.
     pub(super) held: Arc<AtomicUsize>,
-    /// Bytes of watches by shard, as last reported.
+    /// The memory that each shard's watches use, in bytes, as last reported by that shard.
     pub(super) watch_bytes: Vec<AtomicUsize>,
-    /// Until when shards may answer clients.
+    /// The lease, which says until when the shards may answer clients.
     pub(super) lease: Lease,
     /// The open client ports.
     pub(super) doors: Mutex<Vec<(SocketAddr, Door)>>,
     /// The signs of life of the server's threads, which health checks read.
     pub(super) vitals: Vitals,
-    /// The client port after a reconfiguration; 0 if unchanged.
+    /// The new client port if a reconfiguration has changed it, otherwise 0.
     pub(super) client_port: AtomicU16,
-    /// The ensemble's configuration after a reconfiguration; `None` if unchanged. Only reconfigurations and four-letter
-    /// commands take the lock.
+    /// The ensemble's configuration after the latest reconfiguration, or `None` if there has been none since startup.
+    /// Only reconfigurations and four-letter commands take the lock.
     pub(super) configuration: Mutex<Option<Arc<Membership>>>,
-    /// The metrics of the HTTP interfaces, if there are any.
+    /// The metrics of the HTTP interfaces, for `mntr`. Unset if the server has no HTTP interface.
     pub(super) http_figures: OnceLock<Arc<Mutex<Figures>>>,
 }
 
@@ -170,7 +171,7 @@ impl SharedCounts {
         }
     }
 
-    /// Connections over all shards.
+    /// The total number of connections on all shards.
     pub(super) fn connections(&self) -> u64 {
         self.by_shard.iter().map(|count| count.load(Ordering::Relaxed)).sum()
     }
@@ -186,14 +187,15 @@ impl SharedCounts {
         self.by_shard[shard].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Removes a closed connection from the counts.
+    /// Removes a closed connection from the connection counts of its shard and of its client address.
     pub(super) fn left(&self, shard: u8, address: IpAddr, door: Door) {
         self.by_shard[usize::from(shard)].fetch_sub(1, Ordering::Relaxed);
         self.per_address.leave(address, door);
     }
 }
 
-/// See the module documentation.
+/// Serves a share of the client connections, from its own version of the tree. The module documentation has the
+/// details.
 pub(super) struct Shard {
     number: u8,
     options: Arc<ShardOptions>,
@@ -218,9 +220,9 @@ struct State {
     standing: Standing,
     /// When `standing` last changed.
     since: Instant,
-    /// Until when clients may be answered, as far as this shard knows.
+    /// The time until which clients may be answered, as far as this shard knows.
     lease: Instant,
-    /// Nothing is sent to clients until the lease is renewed.
+    /// Whether the lease has expired. If so, nothing is sent to clients until it is renewed.
     is_silent: bool,
     version: Version,
     watches: WatchTable,
@@ -229,15 +231,15 @@ struct State {
     outgoing: ShardBatch,
     /// Whether the task that sends `outgoing` is about to run, or is waiting for space in the replica's inbox.
     is_sending: bool,
-    /// The waker of the idle sending task.
+    /// Wakes the task that sends `outgoing` to the replica. It is set while that task is idle.
     sender: Option<Waker>,
-    /// Readers that wait until `outgoing` is sent.
+    /// Reader tasks that wait until `outgoing` has been sent to the replica.
     waiting_for_send: Vec<Waker>,
     /// Reader tasks that wait for a newer version of the tree to arrive from the replica.
     waiting_for_version: Vec<Waker>,
     /// Connections with something in `out`, to be flushed at the end of the turn.
     dirty: Vec<u32>,
-    /// The responses of this turn.
+    /// Tracks the responses of this turn, so that their latency can be recorded after the flush.
     turn: Turn,
     rounds: Rounds,
     multis: Multis,
@@ -247,9 +249,9 @@ struct State {
     stats: ShardStats,
     /// See [`ShardOptions::is_monitored`].
     is_monitored: bool,
-    /// Connections that wait for four-letter commands.
+    /// Connections that wait for the response to a four-letter command.
     askers: Askers,
-    /// The shard's own inbox, for helper threads.
+    /// A sender to the shard's own inbox. Helper threads use it to return their results.
     inbox: Sender<ToShardInbox>,
     is_stopping: bool,
 }
@@ -351,7 +353,7 @@ impl Shard {
             return false;
         }
         let goal = self.shared.newest.load(Ordering::SeqCst);
-        // The version is nearly always in the inbox already.
+        // The message that carries the version `goal` is nearly always in the inbox already.
         self.take_inbox();
         if self.state.borrow().is_stopping
             && let Some(main) = &self.inbox.borrow().main
@@ -499,7 +501,7 @@ impl Shard {
         }
     }
 
-    /// Waits up to `drain_timeout` for unsent data, then closes all connections.
+    /// Waits up to `drain_timeout` for the remaining output to be sent, then closes all connections.
     async fn drain(self: Rc<Self>) {
         let deadline = clock::now() + self.options.drain_timeout;
         loop {
@@ -575,7 +577,7 @@ impl State {
         self.connections.get_mut(id.slot).filter(|connection| connection.id == id)
     }
 
-    /// Lists the connection for the flush at the end of the turn.
+    /// Adds the connection to `dirty`, the list of connections that are flushed at the end of the turn.
     fn mark_dirty(connection: &mut Connection, dirty: &mut Vec<u32>) {
         if !connection.is_dirty {
             connection.is_dirty = true;
@@ -628,7 +630,8 @@ impl State {
     /// Handles a session's move to another server.
     fn leave(&mut self, id: ConnectionId, now: Instant) {
         if self.is_silent {
-            // The lease has expired. Drop the held responses, which would arrive long after the session moved.
+            // The lease has expired, so the shard is holding back responses. Drop them: they would reach the client
+            // long after its session moved.
             return self.close_at_once(id);
         }
         match self.connection(id) {
@@ -648,13 +651,14 @@ impl State {
         }
     }
 
-    /// Closes a connection. Its remaining responses are sent first, unless the client is not reading them. A connection
-    /// that already has its last response is left alone, because it closes by itself.
+    /// Closes a connection. Its remaining responses are sent first, unless the client is not reading them. Does nothing
+    /// if the connection is already in `Stage::Ending`, because it then closes by itself after its last response.
     fn close_in_order(&mut self, id: ConnectionId) {
         let (connections, dirty) = (&mut self.connections, &mut self.dirty);
         let connection = connections.get_mut(id.slot).filter(|connection| connection.id == id);
         let Some(connection) = connection.filter(|connection| connection.stage != Stage::Ending) else { return };
-        // Without a lease, discard the responses instead of holding them, because the session has ended.
+        // Without a lease (`is_silent`), the shard normally holds responses back. This session has ended, so discard
+        // them instead.
         if self.is_silent || connection.is_writing || !connection.has_unsent() {
             return connection.give_up();
         }
@@ -663,7 +667,7 @@ impl State {
         Self::mark_dirty(connection, dirty);
     }
 
-    /// Handles a change of role. Closes all client connections, as Apache does, because the outcome of their pending
+    /// Handles a change of role. Like Apache, it closes all client connections, because the outcome of their unanswered
     /// requests is unknown.
     fn stand(&mut self, standing: Standing, version: Version) {
         tracing::debug!(target: "client", ?standing, zxid = %version.zxid(), "shard received the server's new role");
@@ -701,8 +705,8 @@ impl State {
         !self.waiting_for_send.is_empty() || !self.waiting_for_version.is_empty()
     }
 
-    /// Closes silent connections in two cases. The connection has no session and has been silent for `patience`, or it
-    /// has a session and has been silent for the session timeout plus `patience`.
+    /// Closes silent connections in two cases. First, a connection without a session has been silent for `patience`.
+    /// Second, a connection with a session has been silent for the session timeout plus `patience`.
     ///
     /// In the second case the session must still be alive, because the replica would have closed the connection if the
     /// session had expired. A live session with a silent connection means that the client has moved to another server,
@@ -717,7 +721,8 @@ impl State {
                     target: "client",
                     peer = %connection.peer, session = %connection.session, "connection timed out, closing it"
                 );
-                // As in Apache, this metric also counts silent connections that have a session.
+                // Despite its name, this metric also counts silent connections that have a session. Apache does the
+                // same.
                 self.stats.figures.add(Counter::SessionlessConnectionsExpired, 1);
                 connection.give_up();
             }

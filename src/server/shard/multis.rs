@@ -1,9 +1,9 @@
 //! Limits how much work a shard's `multi` requests give the replica at once.
 //!
 //! The replica handles writes in order, and a 1 MB `multi` takes about 30 ms. Without a limit, other clients would wait
-//! for every `multi` that arrived before their own requests. So a shard forwards about [`IN_FLIGHT_MAX`] bytes of
-//! multis, and further multis wait in line until those are answered. Other writes, and small multis that are not
-//! pipelined, do not wait.
+//! for every `multi` that arrived before their own requests. So a shard has only about [`IN_FLIGHT_MAX`] bytes of
+//! multis in flight. Further multis wait in a queue until earlier ones are answered. Writes other than `multi` never
+//! wait, and neither do small multis that are not pipelined.
 
 use std::collections::VecDeque;
 
@@ -11,23 +11,24 @@ use super::State;
 use super::connection::{Connection, Stage};
 use crate::replica::message::ConnectionId;
 
-/// No further `multi` starts while this many bytes of multis are unanswered. The replica needs about 7 ms for this
-/// amount.
+/// The shard forwards no further `multi` while this many bytes of multis are unanswered. The replica needs about 7 ms
+/// to process this amount.
 const IN_FLIGHT_MAX: usize = 256 << 10;
 
-/// A `multi` below this size never waits if it is the connection's only pending request.
+/// A `multi` below this size never waits if its connection has no other unanswered request.
 const SMALL_BYTES: usize = 4 << 10;
 
 /// The connections whose next request is a `multi` that has to wait, each with the request's size.
 #[derive(Debug, Default)]
 pub(super) struct Multis {
     line: VecDeque<(ConnectionId, usize)>,
-    /// Connections that have left the line and are about to run.
+    /// Connections that have left `line` and may now forward their `multi`.
     admitted: Vec<(ConnectionId, usize)>,
 }
 
 impl Multis {
-    /// Whether the connection may pass on a `multi` of `len` bytes now. If not, it pauses and joins the line.
+    /// Whether the connection may send a `multi` of `len` bytes to the replica now. If not, the connection is paused
+    /// and added to `line`.
     pub(super) fn enter(&mut self, connection: &mut Connection, len: usize, in_flight: usize) -> bool {
         if connection.stage != Stage::Open {
             return true;
@@ -54,27 +55,27 @@ impl Multis {
         in_flight + self.admitted.iter().map(|(_, len)| len).sum::<usize>() < IN_FLIGHT_MAX
     }
 
-    /// Removes the first connection from the line, if there is room for its request.
+    /// Removes and returns the first waiting connection, if the bytes in flight are below the limit.
     fn next(&mut self, in_flight: usize) -> Option<(ConnectionId, usize)> {
         if self.has_room(in_flight) { self.line.pop_front() } else { None }
     }
 }
 
 impl State {
-    /// Stops counting the multis of closed connections towards the in-flight limit. The replica still has to process
-    /// these multis, so this is not called when a connection closes, but at the next published batch or tick. Otherwise
-    /// clients could bypass the limit by disconnecting.
+    /// Stops counting the multis of closed connections towards the in-flight limit. It is called at the next published
+    /// batch or tick, because the replica still has to process these multis. If it were called as soon as a connection
+    /// closes, clients could bypass the limit by disconnecting.
     pub(super) fn release_abandoned_multis(&mut self) {
         self.load.multi_bytes.update(|bytes| bytes - self.load.abandoned_multi_bytes.take());
     }
 
-    /// Resumes the connections whose turn has come.
+    /// Resumes waiting connections in queue order, until the limit on multis in flight is reached.
     pub(super) fn admit_multis(&mut self) {
         let Self { multis, connections, load, .. } = self;
         if multis.line.is_empty() && multis.admitted.is_empty() {
             return;
         }
-        // A paused or closing connection loses its place, or a client that does not read could block the line.
+        // Remove paused and closing connections. Otherwise a client that does not read could block all waiting multis.
         let can_run = |own: &Connection| own.stage == Stage::Open && !own.is_paused();
         multis.admitted.retain(|(id, _)| connections.get_mut(id.slot).is_some_and(|own| own.id == *id && can_run(own)));
         while let Some((id, len)) = multis.next(load.multi_bytes.get()) {

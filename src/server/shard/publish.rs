@@ -1,10 +1,10 @@
 //! Publishes a durable batch: advances the version, sends watch events, answers the writes, and runs the reads queued
 //! after them.
 //!
-//! A batch consists of segments: runs of consecutive writes, each with the resulting version of the tree. Segments are
-//! processed in order. Within a segment, a connection gets the events of each change before any later response. Queued
-//! reads run at the end of the segment. By then, the events for all changes that they can see are in the output
-//! buffers.
+//! A batch consists of segments. A segment is a run of consecutive writes, with the resulting version of the tree.
+//! Segments are processed in order. Within a segment, a connection gets the watch events of each change before any
+//! later response. Queued reads run at the end of the segment. A read therefore never shows a change before that
+//! change's events are in the output buffers.
 //!
 //! A batch's total output can exceed the memory: thousands of clients may have queued a read of a large znode. So the
 //! output is flushed every [`PORTION_BYTES`], and connections with too large a backlog are closed. No other task runs
@@ -26,7 +26,7 @@ use super::connection::{OUT_MAX_BYTES, Queued, Stage};
 use super::fan_out::FanOut;
 use super::{Shard, State};
 
-/// Output is flushed after this many bytes.
+/// The shard flushes its output before the end of a turn once the output reaches this many bytes.
 const PORTION_BYTES: usize = 4 << 20;
 
 impl Shard {
@@ -66,7 +66,7 @@ impl Shard {
         }
     }
 
-    /// Fires the watches of `changes`. Some events may stay pending in `fan_out`.
+    /// Fires the watches that `changes` trigger. Some events may remain in `fan_out` for later delivery.
     fn fire<'c>(self: &Rc<Self>, changes: &'c [Change], fan_out: &mut FanOut<'c>) {
         if self.state.borrow().watches.is_empty() {
             return;
@@ -106,7 +106,7 @@ impl State {
             }
             ReplyKind::Refused => self.refused(id),
             ReplyKind::Close => self.close_in_order(id),
-            // The lease has expired. Close now: held responses would arrive long after the session ended.
+            // Close now. The expired lease holds back responses, so they would arrive long after the session ended.
             ReplyKind::Last(_) if self.is_silent => self.close_in_order(id),
             ReplyKind::Answer(frame) | ReplyKind::Last(frame) => {
                 // Drop the answer if the connection is closing. For example, the client may have sent this request
@@ -137,7 +137,8 @@ impl State {
         }
     }
 
-    /// Answers the next request that waited for a write. Returns whether more may be ready.
+    /// Answers the connection's next queued request, if it no longer has to wait for an earlier write. Returns whether
+    /// more requests may be ready.
     fn run_unblocked(&mut self, options: &ShardOptions, slot: u32, now: Instant) -> bool {
         let Some(connection) = self.connections.get_mut(slot) else {
             return false;

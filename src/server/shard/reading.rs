@@ -1,7 +1,7 @@
 //! The figures that the web console samples in the background.
 //!
-//! `mntr` has them too, but it also lists the open files and reads all quotas. Its cost therefore grows with the number
-//! of clients, even on an idle server.
+//! `mntr` reports the same figures, but it also lists the open files and reads all quotas. The cost of `mntr` therefore
+//! grows with the number of clients, even on an idle server.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::replica::message::{EnsembleReport, Standing};
 use crate::server::options::About;
 use crate::time::Instant;
 
-/// A server's state and cumulative latencies at one moment. It holds no version of the tree.
+/// A server's state and cumulative latencies at one moment. A reading does not keep any version of the tree in memory.
 #[derive(Clone, Debug)]
 pub struct Reading {
     /// Information that is fixed at startup.
@@ -23,7 +23,7 @@ pub struct Reading {
     pub id: ServerId,
     /// The server's role.
     pub standing: Standing,
-    /// When it took this role.
+    /// When the server took its current role.
     pub since: Instant,
     /// The plaintext client port; 0 if there is none.
     pub client_port: u16,
@@ -41,13 +41,13 @@ pub struct Reading {
     pub connections: u64,
     /// Watches of this server's clients.
     pub watches: u64,
-    /// Requests in progress.
+    /// The number of requests in progress.
     pub outstanding: u64,
     /// Slow log operations since startup or `srst`.
     pub slow_syncs: u64,
-    /// Latencies by operation in the same period.
+    /// Latencies by operation since startup or `srst`.
     pub operations: Operations,
-    /// Latencies by stage in the same period.
+    /// Latencies by stage, since startup or `srst`.
     pub stages: Stages,
     /// On an ensemble member: its report and the current configuration.
     pub ensemble: Option<(EnsembleReport, Membership)>,

@@ -4,7 +4,7 @@
 //! part is at least as long as the remaining part. This keeps the cost per byte constant, however much data is queued
 //! after a slow request.
 
-/// Capacity that is kept even if little of it is in use.
+/// A buffer with up to this capacity is not shrunk, even if it is mostly empty.
 const KEEP_BYTES: usize = 512 << 10;
 
 /// A buffer of up to this size does not count towards the memory limit.

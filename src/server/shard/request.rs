@@ -34,15 +34,16 @@ use super::{Shard, State};
 /// Maximum number of requests handled between two clock reads. A clock read costs about a tenth as much as a request.
 const UNTIMED_MAX: u32 = 16;
 
-/// Maximum number of characters logged for an unknown scheme, because the client controls that text.
+/// Maximum number of characters of an unknown authentication scheme's name that are logged. The limit is needed because
+/// the client chooses the name.
 const SCHEME_LOGGED_MAX: usize = 32;
 
 /// Size of a frame's length prefix.
 const LEN: usize = 4;
 
 impl Shard {
-    /// Handles the requests in `received`, which arrived at `now`, and removes them. It stops at `turn_end`, but always
-    /// handles at least one.
+    /// Handles the requests in the buffer `received` and removes them from it. `now` is their arrival time. Stops when
+    /// the clock reaches `turn_end`, but never before the first request.
     pub(super) fn take(&self, slot: u32, received: &mut Received, now: Instant, turn_end: Instant) -> Flow {
         let state = &mut *self.state.borrow_mut();
         let is_held = turn_end > state.lease;
@@ -80,7 +81,8 @@ impl Shard {
                 untimed = 0;
                 let now = clock::now();
                 if now >= turn_end {
-                    // Count the client as alive: the server causes this delay, and unhandled pings may be buffered.
+                    // Count the client as alive. The server is causing this delay, and the client's pings may still be
+                    // waiting in the buffer.
                     connection.heard = now;
                     break Flow::Yield;
                 }
@@ -119,8 +121,8 @@ impl Shard {
         if is_late && has_long { state.charge_overrun(flow) } else { flow }
     }
 
-    /// Enforces the memory limits for watches and for buffered data, which includes this connection's incomplete
-    /// request. If a limit is exceeded, closes the connections that use the most memory of that kind.
+    /// Enforces the memory limits for watches and for buffered data. This connection's incomplete request counts as
+    /// buffered data. If a limit is exceeded, closes the connections that use the most memory of that kind.
     fn limit_memory(&self, state: &mut State, slot: u32, flow: Flow, received: &Received) {
         self.limit_watches(state);
         if let (Flow::Read, Some(connection)) = (flow, state.connections.get_mut(slot)) {
@@ -168,7 +170,8 @@ fn wait_for_turn(
     (slot, frame): (u32, &[u8]),
     is_long: bool,
 ) -> Option<Flow> {
-    // Do not queue a large read: all queued reads run at once when the write completes, stalling the shard.
+    // Do not queue a large read. All queued reads run together when the write before them completes, so large ones
+    // would stall the shard.
     let is_heavy = is_long || !connection.queue().is_empty() && large_len(version, frame).is_some();
     connection.waits_with_long_read = is_heavy && connection.stage == Stage::Open;
     if connection.waits_with_long_read && !connection.queue().is_empty() {
@@ -275,7 +278,7 @@ impl State {
         Flow::Read
     }
 
-    /// Answers a read, or lets it wait for the writes before it.
+    /// Answers a read, or queues it until the connection's earlier writes are answered.
     fn read(&mut self, options: &ShardOptions, slot: u32, header: RequestHeader, body: &[u8], now: Instant) {
         let connection = self.connections.get_mut(slot).expect("the connection being read exists");
         if !connection.queue().is_empty() {
@@ -286,7 +289,7 @@ impl State {
         self.answer_read(options, slot, header, body, now, now);
     }
 
-    /// Answers a read from the present version.
+    /// Answers a read from the shard's current version of the tree.
     pub(super) fn answer_read(
         &mut self,
         options: &ShardOptions,
@@ -321,7 +324,8 @@ impl State {
     fn write(&mut self, slot: u32, header: RequestHeader, body: &[u8], now: Instant) {
         let connection = self.connections.get_mut(slot).expect("the connection being read exists");
         if self.standing == Standing::ReadOnly && header.op != OpCode::CLOSE_SESSION {
-            // Reject the write like Apache's `ReadOnlyRequestProcessor`. After a `closeSession`, send no response.
+            // Reject the write like Apache's `ReadOnlyRequestProcessor`. If the client has already sent `closeSession`,
+            // the queue is not empty and the write gets no response.
             if connection.queue().is_empty() {
                 put_header_reply(&mut connection.out, header.xid, self.version.zxid(), ErrorCode::NOT_READ_ONLY);
                 connection.stats.answered(header.op, header.xid, self.version.zxid(), now);
@@ -408,7 +412,7 @@ impl State {
         }
     }
 
-    /// Counts a frame that was added to `out`, and schedules the flush.
+    /// Counts a frame that was added to the connection's output buffer, and schedules a flush of that buffer.
     pub(super) fn count_sent(&mut self, slot: u32) {
         if let Some(connection) = self.connections.get_mut(slot) {
             Self::count_frame(connection, &mut self.stats.packets_sent, &mut self.dirty);
@@ -424,7 +428,8 @@ impl State {
     }
 }
 
-/// The counter for an `auth` request with the `ensemble` scheme.
+/// Selects the metrics counter to increment for an `auth` request. Returns `None` unless the request uses the
+/// `ensemble` scheme and this server supports that scheme.
 fn ensemble_counter(ensemble: &EnsembleScheme, request: &AuthRequest<'_>) -> Option<Counter> {
     let name = request.auth.unwrap_or_default();
     match ensemble {

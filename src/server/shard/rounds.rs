@@ -32,13 +32,13 @@ use super::{Shard, State};
 /// A round is full once its responses reach this many bytes.
 const ROUND_BYTES: usize = 1 << 20;
 
-/// A slow read makes the round count as full if it runs this long past the end of its connection's time slice.
+/// If a slow read runs this long past the end of its connection's time slice, the current round counts as full.
 pub(super) const OVERRUN_MAX: Duration = Duration::from_micros(200);
 
-/// A response is large from this many bytes of znode data.
+/// A response counts as large if it has at least this many bytes of znode data.
 const LARGE_DATA: usize = 64 << 10;
 
-/// A list of children is large from this many entries.
+/// A list of children counts as large if it has at least this many entries.
 const LARGE_CHILDREN: usize = 1000;
 
 /// Estimated bytes per entry in a list of children.
@@ -70,14 +70,14 @@ impl Rounds {
         self.bytes >= ROUND_BYTES
     }
 
-    /// Whether this connection was admitted from the line, and so may produce a large response although the round is
-    /// full. The call uses up the admission.
+    /// Whether this connection has waited in line and was admitted to the current round. If so, it may produce a large
+    /// response even though the round is full. Each admission is valid for one call.
     pub(super) fn take_turn(&mut self, slot: u32) -> bool {
         let turn = self.turns.iter().position(|turn| *turn == slot);
         turn.map(|turn| self.turns.swap_remove(turn)).is_some()
     }
 
-    /// Records the estimated response size of the connection that is about to join the line.
+    /// Records the estimated response size of the connection that is about to queue for a later round.
     pub(super) fn wants(&mut self, len: usize) {
         self.wanted = len;
     }
@@ -87,7 +87,8 @@ impl Rounds {
         self.is_full() && !mem::replace(&mut self.has_task, true)
     }
 
-    /// Begins the next round. Returns whether another must follow.
+    /// Begins the next round and wakes the waiting connections that fit into it. Returns whether it woke any, in which
+    /// case another round must follow.
     fn begin(&mut self) -> bool {
         self.bytes = 0;
         self.turns.clear();
@@ -134,7 +135,7 @@ impl Shard {
         }
     }
 
-    /// Waits in line until it is this connection's turn.
+    /// Queues this connection and waits until a later round admits it.
     pub(super) async fn wait_in_line(&self, slot: u32) {
         self.set_waiting(slot, true);
         let mut is_in_line = false;
@@ -151,7 +152,7 @@ impl Shard {
         self.set_waiting(slot, false);
     }
 
-    /// Marks the connection as paused, so that its client does not count as silent.
+    /// Sets whether the shard has paused the connection. While it is paused, its client does not count as idle.
     fn set_waiting(&self, slot: u32, is_waiting: bool) {
         if let Some(connection) = self.state.borrow_mut().connections.get_mut(slot) {
             connection.waits_for_room = is_waiting;
@@ -166,7 +167,8 @@ pub(super) fn round_cost(len: usize, err: ErrorCode) -> usize {
     if len >= LARGE_CHILDREN * size_of::<i32>() {
         return len;
     }
-    // A `multiRead` rejected as too large fills the round: its response is short, but the work was already done.
+    // A `multiRead` that was rejected as too large counts as a full round. Its response is short, but the shard has
+    // already done the work.
     if err == ErrorCode::SYSTEM_ERROR { ROUND_BYTES } else { 0 }
 }
 
@@ -178,7 +180,7 @@ pub(super) fn large_len(view: &View, frame: &[u8]) -> Option<usize> {
         return read::is_long(header.op).then_some(ROUND_BYTES);
     }
     let request = PathWatchRequest::decode(&mut reader).ok()?;
-    // A read of the empty path also returns the root.
+    // In a read, the empty path means the root.
     let path = if request.path.is_empty() { "/" } else { &request.path };
     let znode = view.znode(path)?;
     match header.op {
@@ -218,7 +220,8 @@ mod tests {
         assert_eq!((state.charge_overrun(Flow::Yield), state.rounds.wanted), (Flow::Line, ROUND_BYTES));
     }
 
-    /// When many clients request a megabyte at once, other tasks run after each response.
+    /// If many clients each request a megabyte at the same time, the shard must let other tasks run after each
+    /// response.
     #[test]
     fn other_tasks_run_between_large_responses() {
         const CLIENTS: u32 = 20;

@@ -1,5 +1,6 @@
-//! SASL within a session (`ZooKeeperServer.processSasl`). A token is processed on arrival, so all later requests have
-//! the new identity. Its response waits for earlier writes, which keeps the responses in order.
+//! SASL within a session (`ZooKeeperServer.processSasl`). A token is processed on arrival, so a successful login
+//! applies to all later requests. The response to the token waits for earlier writes, which keeps the responses in
+//! order.
 
 use crate::pipeline::auth;
 use crate::pipeline::auth::digest_md5::{NONCE_BYTES, Step};
@@ -76,7 +77,8 @@ impl State {
         if is_last { Flow::Close } else { Flow::Read }
     }
 
-    /// Sends a response that waited for earlier requests. Returns false if it is the connection's last.
+    /// Sends a response that was queued until earlier requests were answered. Returns whether the connection stays
+    /// open.
     pub(super) fn say_queued(&mut self, slot: u32, frame: &[u8], is_last: bool) -> bool {
         let connection = self.connections.get_mut(slot).expect("the connection being answered exists");
         connection.out.extend_from_slice(frame);

@@ -23,7 +23,7 @@ use super::connection::Stage;
 use super::secured::Secured;
 use super::{Door, Shard, SharedCounts, State};
 
-/// A permit for one concurrent handshake.
+/// A permit to run one TLS handshake. Permits limit the number of concurrent handshakes.
 struct Permit(Arc<SharedCounts>);
 
 impl Permit {
@@ -31,7 +31,7 @@ impl Permit {
     /// that fails.
     fn take(shared: &Arc<SharedCounts>, max: u32, gives_way: impl FnOnce() -> bool) -> Option<Self> {
         let place = Self(shared.clone());
-        // On failure, dropping `place` undoes the increment.
+        // If no permit is granted, `place` is dropped, which decrements the counter again.
         (shared.handshakes.fetch_add(1, Ordering::Relaxed) < u64::from(max) || gives_way()).then_some(place)
     }
 }
@@ -44,9 +44,9 @@ impl Drop for Permit {
 
 /// How a connection began.
 enum Beginning {
-    /// With a successful TLS handshake.
+    /// The connection began with a successful TLS handshake.
     Secured(Box<Session>),
-    /// With plaintext, on a port that accepts both.
+    /// Without TLS, on a port that accepts both TLS and plaintext.
     Plain,
 }
 

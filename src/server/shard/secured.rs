@@ -11,18 +11,18 @@
 use crate::tls::Session;
 use crate::tls::session::RECORD_MAX;
 
-/// Sealing pauses after this many bytes of responses, until the socket has accepted them. The last record may exceed
-/// the limit.
+/// Encryption pauses after this many bytes of responses, until the socket has accepted them. The last TLS record may
+/// exceed the limit.
 pub(super) const SEAL_MAX: usize = 256 << 10;
 
-/// A connection's TLS session and its unsent records. A writer task runs as long as records are unsent.
+/// A connection's TLS session and its unsent TLS records. A writer task runs until all of these records are sent.
 #[derive(Debug)]
 pub(super) struct Secured {
     session: Box<Session>,
     sealed: Vec<u8>,
-    /// Bytes at the front of the connection's `out` that are sealed already.
+    /// The number of bytes at the start of the connection's `out` buffer that are already encrypted.
     taken: usize,
-    /// Bytes of the current frame that are not sealed yet.
+    /// Bytes of the current frame that are not yet sealed (encrypted into TLS records).
     frame_rest: usize,
 }
 
@@ -31,9 +31,9 @@ impl Secured {
         Self { session, sealed: Vec::new(), taken: 0, frame_rest: 0 }
     }
 
-    /// Returns the next bytes for the socket. These are the records that are still unsent or, if there are none, new
-    /// records for the next piece of `plain`. Sealed bytes are removed from `plain` only once they make up half of it,
-    /// which keeps the cost per byte constant.
+    /// Returns the next bytes for the socket. If no TLS records are waiting to be sent, it first encrypts the next
+    /// piece of `plain`. Bytes that have been encrypted stay in `plain` until they make up half of it. Removing them
+    /// that rarely keeps the cost per byte constant.
     pub(super) fn unsent(&mut self, plain: &mut Vec<u8>) -> &mut Vec<u8> {
         if self.sealed.is_empty() {
             self.seal(plain);
@@ -48,7 +48,7 @@ impl Secured {
         &mut self.sealed
     }
 
-    /// Seals the next piece of `plain`. No record spans two frames.
+    /// Encrypts the next piece of `plain`. A TLS record never contains bytes of two frames (responses or events).
     fn seal(&mut self, plain: &[u8]) {
         let end = plain.len().min(self.taken + SEAL_MAX);
         while self.taken < end {
@@ -56,7 +56,7 @@ impl Secured {
             if self.frame_rest == 0 {
                 self.frame_rest = frame_len(rest);
             }
-            // Do not cut the record at `end`: a piece always consists of whole records.
+            // `end` is only a soft limit: the last TLS record may extend past it.
             let record = &rest[..self.frame_rest.min(RECORD_MAX)];
             self.session.seal(record);
             self.taken += record.len();
@@ -65,7 +65,7 @@ impl Secured {
         self.session.unsent(&mut self.sealed);
     }
 
-    /// The TLS session, to decrypt what arrives.
+    /// The TLS session, which the caller needs to decrypt incoming records.
     pub(super) fn session(&mut self) -> &mut Session {
         &mut self.session
     }
@@ -80,12 +80,12 @@ impl Secured {
         self.session.is_worn()
     }
 
-    /// Whether the TLS layer has records to send, apart from the unsealed responses.
+    /// Whether TLS records are waiting to be sent. Responses that are not encrypted yet do not count.
     pub(super) fn has_output(&self) -> bool {
         !self.sealed.is_empty() || self.session.has_output()
     }
 
-    /// The remaining records, followed by `close_notify`.
+    /// Returns the TLS records that are still to be sent, followed by the `close_notify` alert.
     pub(super) fn last_records(&mut self) -> Vec<u8> {
         let mut records = std::mem::take(&mut self.sealed);
         self.session.end(&mut records);
@@ -93,9 +93,9 @@ impl Secured {
     }
 }
 
-/// The length of the first frame in `plain`. The output of a four-letter command has no length prefix, and nothing
-/// follows it. Its first four bytes, read as a length, give a number larger than the buffer. So the whole text counts
-/// as one frame.
+/// The length of the first frame in `plain`. The output of a four-letter command counts as one frame, although it has
+/// no length prefix. This needs no special case: the first four bytes of the text, read as a length, exceed the
+/// buffer's size, and no frame follows the text.
 fn frame_len(plain: &[u8]) -> usize {
     let len = plain.first_chunk().map_or(u32::MAX, |head| u32::from_be_bytes(*head));
     plain.len().min(4 + len as usize)

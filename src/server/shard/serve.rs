@@ -24,13 +24,15 @@ use super::{Door, OUTGOING_PAUSE_BYTES, Shard, State};
 pub(super) enum Flow {
     /// Read more from the socket.
     Read,
-    /// Wait for a pending request, or for the client to read its responses.
+    /// Wait until an earlier request is answered, or until the client reads its responses.
     Pause,
     /// Wait for the lease to be renewed.
     Hold,
-    /// Let other tasks run before handling the rest of the buffer.
+    /// Wait in line, because the next response may be large and the shard has used up its response budget for this
+    /// round (see the `rounds` module).
     Yield,
-    /// Wait for a later round, because the next response may be large and this round is full.
+    /// Wait for a later round (see `rounds.rs`). The next response may be large, and the shard has reached its limit of
+    /// response bytes for this round.
     Line,
     /// Close the connection.
     Close,
@@ -145,10 +147,10 @@ impl Shard {
         now
     }
 
-    /// [`Stream::read`] for a TLS connection: waits until there is plaintext.
+    /// Like [`Stream::read`], but for a TLS connection. Reads and decrypts records until it has some plaintext.
     async fn read_records(self: &Rc<Self>, slot: u32, stream: &Stream, bytes: &mut Vec<u8>) -> std::io::Result<usize> {
         loop {
-            // An idle connection owns no buffer.
+            // Start with an empty vector, so that an idle connection holds no buffer memory.
             let mut records = Vec::new();
             let (read, has_waited) = waiting(stream.read(&mut records)).await;
             if read? == 0 {
@@ -160,7 +162,7 @@ impl Shard {
                 Some(0) => {
                     self.clone().end_turn();
                     if !has_waited {
-                        // Yield, or a client that sends empty records forever would block the shard.
+                        // Yield, or a client that sends empty TLS records forever would block the shard.
                         yield_now().await;
                     }
                 }
@@ -223,7 +225,8 @@ impl Shard {
     /// Waits for the last response to be sent, then releases the connection's resources.
     async fn end(self: Rc<Self>, slot: u32, stream: &Stream, door: Door) {
         if let Some(own) = self.state.borrow_mut().connections.get_mut(slot).filter(|own| own.stage == Stage::Ending) {
-            // Release the queued requests now, or a slow client would keep them counted against the shard's limits.
+            // Release the queued requests now. Otherwise they would count against the shard's limits while a slow
+            // client reads its output.
             own.abandon_queue();
             own.note_input_freed();
         }
@@ -233,11 +236,12 @@ impl Shard {
         }
         let is_orderly = {
             let state = &mut *self.state.borrow_mut();
-            // Drop the watches again: reads queued after the last writes may have set new ones.
+            // Drop the watches again. While this task waited, reads that were queued behind writes may have run and set
+            // new watches.
             state.watches.drop_watcher(State::watcher(slot));
             state.connections.remove(slot).is_some_and(|mut connection| {
                 if let Some(tls) = connection.tls.as_mut().filter(|_| !connection.is_writing) {
-                    // Best effort: these records are not worth waiting for.
+                    // Try once to send the remaining TLS records and `close_notify`. They are not worth waiting for.
                     let _ = stream.try_write(&tls.last_records());
                 }
                 state.outgoing.items.extend(connection.unheard());
@@ -256,7 +260,7 @@ impl Shard {
             let ended = async {
                 while matches!(stream.read(&mut ignored).await, Ok(1..)) {
                     ignored.clear();
-                    // The input may never end, and the timeout can only fire if this task yields.
+                    // The client may never stop sending, and the timeout can only fire if this task yields.
                     yield_now().await;
                 }
             };
@@ -317,7 +321,7 @@ impl Shard {
                     Self::all_said(connection);
                     return;
                 }
-                // More plaintext remains to be sealed. The writer task sends it.
+                // More plaintext remains to be encrypted. The writer task sends it.
             }
             Ok(len) => drop(unsent.drain(..len)),
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
@@ -334,8 +338,8 @@ impl Shard {
         spawn_local(async move { shard.write_on(slot, stream).await });
     }
 
-    /// Sends all of `bytes`. Each successful write counts as a heartbeat from the client. The server may not see the
-    /// client's pings meanwhile, because they can be in the socket after requests that it has not read yet.
+    /// Sends all of `bytes`. Each successful write counts as a heartbeat from the client. This is needed because the
+    /// server may not see the client's pings during a long write: they can wait in the socket after unread requests.
     async fn write_heard(&self, slot: u32, stream: &Rc<Stream>, mut bytes: &[u8]) -> std::io::Result<()> {
         while !bytes.is_empty() {
             let written = stream.write(bytes).await?;
@@ -348,13 +352,14 @@ impl Shard {
         Ok(())
     }
 
-    /// Called when all output has reached the kernel. The reader then resumes or closes the connection.
+    /// Called when all output has been written to the socket. The reader task then continues to read, or closes the
+    /// connection if its stage is `Ending`.
     pub(super) fn all_said(connection: &mut Connection) {
         if connection.stage != Stage::Ending {
             connection.resume();
         } else if connection.stream.is_being_read() {
-            // End the reader task's read, which would wait forever if the client stays idle after `closeSession`. The
-            // task then removes the connection and its watches, before the client sees the close.
+            // Interrupt the reader task, which would wait forever if the client stays idle after `closeSession`. The
+            // task removes the connection and its watches before the client sees the socket close.
             connection.stream.shutdown_read();
         } else {
             connection.wake_reader();
@@ -378,7 +383,8 @@ impl Shard {
                     return;
                 }
                 let mut bytes = std::mem::take(connection.unsent(&self.options.auth, &mut state.stats));
-                // A slow client may keep this buffer alive for long, and up to half of it may be unused capacity.
+                // Free the unused capacity, up to half of the buffer, because a slow client may keep the buffer alive
+                // for a long time.
                 bytes.shrink_to_fit();
                 connection.in_writer = bytes.len();
                 connection.book_held();
@@ -396,15 +402,16 @@ impl Shard {
                 return;
             }
             if has_deferred {
-                // Yield: hundreds of writers may each copy megabytes of events without ever blocking on a socket.
+                // Yield to other tasks. Hundreds of connections may each copy megabytes of watch events without ever
+                // blocking on a socket.
                 yield_now().await;
             }
         }
     }
 }
 
-/// Returns the time at which the connection's turn ends. If the task has waited, a new turn starts. If it has not
-/// waited and its turn is over, it yields first.
+/// Returns when the connection's time slice ends. If the task has just waited (`has_waited`), a new slice starts.
+/// Otherwise, if the current slice is over, the task yields to other tasks and then starts a new slice.
 async fn next_turn(turn_end: Instant, has_waited: bool, now: Instant) -> Instant {
     if has_waited {
         return now + TURN;
@@ -416,8 +423,8 @@ async fn next_turn(turn_end: Instant, has_waited: bool, now: Instant) -> Instant
     clock::now() + TURN
 }
 
-/// How long one connection may occupy the shard. It is enough for thousands of short requests, so the microseconds
-/// spent yielding are negligible.
+/// How long one connection may occupy the shard before it yields. This is enough for thousands of short requests, so
+/// the microseconds spent yielding are negligible.
 const TURN: Duration = Duration::from_millis(1);
 
 /// How many watches of a closed connection are removed between two yields. This takes about 0.3 ms.

@@ -20,7 +20,7 @@ pub(super) struct ShardStats {
 }
 
 impl ShardStats {
-    /// Counts the frame of an answer.
+    /// Records the size of a response in the statistics. The frame's length field is not counted.
     pub(super) fn answered(&mut self, frame_len: usize) {
         let len = frame_len.saturating_sub(LENGTH_FIELD_LEN) as u64;
         ResponseBytes::record(&mut self.response_bytes, len);

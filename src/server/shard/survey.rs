@@ -15,13 +15,14 @@ use crate::rt::executor::{spawn_local, yield_now};
 use crate::time::WallTime;
 use crate::watch::{WatchCounts, Watcher};
 
-/// The work between two yields. One unit is about the time to copy a short path, so a slice takes about 0.1 ms.
+/// The units of work in one slice, after which the task yields. Copying a short path costs about one unit, so a slice
+/// takes about 0.1 ms.
 const SLICE_WORK: usize = 1024;
 
-/// Maximum bytes of watched paths that all shards copy for one survey.
+/// Maximum total size, in bytes, of the watched paths that one survey copies from all shards.
 const PATH_BYTES_MAX: usize = 16 << 20;
 
-/// The memory of a copied path, without its text.
+/// The memory that a copied path uses in addition to its text.
 const PATH_OVERHEAD_BYTES: usize = 64;
 
 /// What to list.
@@ -47,7 +48,7 @@ pub struct Findings {
 }
 
 impl Shard {
-    /// Starts a survey in a task of its own.
+    /// Starts a task that lists the connections or watches that `survey` asks for, and sends the result to `reply`.
     pub(super) fn survey(self: Rc<Self>, survey: Survey, reply: oneshot::Sender<Findings>) {
         spawn_local(async move {
             let findings = match survey {

@@ -9,7 +9,7 @@ use crate::latency::Stage;
 use crate::time::Instant;
 use crate::wire::op::OpCode;
 
-/// Capacity that is kept between turns, in entries.
+/// The capacity of `Turn::answered` that is kept between turns, in entries.
 const KEEP: usize = 4096;
 
 #[derive(Debug, Default)]
@@ -17,9 +17,10 @@ pub(super) struct Turn {
     answered: Vec<Answered>,
     /// Bytes of responses and events produced in this turn.
     pub(super) bytes: usize,
-    /// Watches that this turn has visited to find the watchers of changes.
+    /// The number of watches that this turn has visited while looking for watchers to notify.
     pub(super) watch_steps: usize,
-    /// How much this turn adds to the current round; see [`round_cost`](super::rounds::round_cost).
+    /// The bytes that this turn adds to the current round, which limits how many large responses the shard produces at
+    /// once. See [`round_cost`](super::rounds::round_cost).
     pub(super) round_bytes: usize,
 }
 
@@ -34,7 +35,8 @@ struct Answered {
 }
 
 impl Turn {
-    /// Records the response to a request that arrived at `received`.
+    /// Records a response for the latency statistics. `received` is when the request arrived, and `ready` is when the
+    /// response was finished.
     pub(super) fn answered(&mut self, slot: u32, op: OpCode, received: Instant, ready: Instant) {
         match self.answered.last_mut() {
             Some(last) if (last.slot, last.op, last.received, last.ready) == (slot, op, received, ready) => {
@@ -44,7 +46,7 @@ impl Turn {
         }
     }
 
-    /// Records `now` as the time at which this turn's responses so far became ready to send.
+    /// Records that all responses produced so far in this turn became ready to send at `now`.
     pub(super) fn ready(&mut self, now: Instant) {
         self.answered.iter_mut().for_each(|answered| answered.ready = now);
     }

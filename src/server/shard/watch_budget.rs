@@ -1,6 +1,6 @@
 //! Limits the memory of all watches. Beyond the limit, the connection with the most watches is closed.
 //!
-//! The alternative is to reject new watches. But then one client could fill the budget and make all other clients fail.
+//! Rejecting new watches instead would let one client fill the budget and make all other clients fail.
 
 use std::sync::atomic::Ordering;
 
@@ -12,7 +12,8 @@ use super::{Shard, State};
 const HELD_MULTIPLE: usize = 2;
 
 impl Shard {
-    /// Closes connections if this shard's watches exceed its share, and those of all shards exceed the limit.
+    /// Closes connections if watches use too much memory. That is the case if this shard exceeds its share of the
+    /// limit, and all shards together exceed the whole limit.
     #[inline]
     pub(super) fn limit_watches(&self, state: &mut State) {
         let share = self.options.held_bytes_max.saturating_mul(HELD_MULTIPLE);

@@ -4,10 +4,10 @@
 use crate::ids::SessionId;
 use crate::watch::{WatchTable, Watcher};
 
-/// The work of one slice, in the units of [`WatchTable::list_some`]. It takes well under a millisecond.
+/// The amount of work in one slice, in the units of [`WatchTable::list_some`]. A slice takes well under a millisecond.
 const SLICE_WORK: usize = 4096;
 
-/// The approximate memory of a formatted watch, without its path.
+/// The approximate memory use of one formatted watch in bytes, not counting its path.
 const ENTRY_BYTES: usize = 64;
 
 /// Watched paths with their sessions. The list is built on the shard's thread but freed on another thread. Freeing many
@@ -18,12 +18,12 @@ pub(super) struct WatchList {
     sessions: Vec<SessionId>,
     /// For each path: its end offset in `text`, and the end offset of its watchers in `sessions`.
     ends: Vec<(usize, usize)>,
-    /// Where the next slice starts in the table.
+    /// The position in the watch table at which `add_slice` continues copying.
     position: usize,
 }
 
 impl WatchList {
-    /// Copies the next slice, and returns whether more remain.
+    /// Copies the next slice of the watch table, and returns whether more slices remain.
     pub(super) fn add_slice(
         &mut self,
         table: &WatchTable,

@@ -1,4 +1,4 @@
-//! The limits on the memory and the time that one client can take from others.
+//! Tests the limits that keep one client from using up the server's memory and time at the expense of other clients.
 
 use super::*;
 use crate::wire::watch_event::decode_event;

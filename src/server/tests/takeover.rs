@@ -81,7 +81,8 @@ fn a_standalone_server_prevents_session_hijacking() {
 fn every_ensemble_member_prevents_session_hijacking() {
     let ensemble = Ensemble::builder(3).temporary().start().expect("starts");
     let members = [0, 1, 2].map(|index| ensemble.member(index).address());
-    // Wait for all members first: one that is still synchronizing refuses even the owner of a session.
+    // `map` opens a session on every member before the loop starts, so all members are serving by then. A member that
+    // is still synchronizing would refuse even the owner of a session.
     for (owner, ConnectResponse { session, password, .. }) in members.map(protected) {
         assert!(members.iter().all(|member| come(*member, session, apaches(session)).is_none()));
         assert!(is_served(&owner));

@@ -14,7 +14,7 @@ const PIECE_LEN: usize = 256 << 10;
 const GZIP: &str = ".gz";
 const SNAPPY: &str = ".snappy";
 
-/// Starts a snappy-java stream. Two version numbers of 4 bytes follow.
+/// The first bytes of a snappy-java stream. Two version numbers of 4 bytes each follow them.
 const SNAPPY_MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
 const SNAPPY_HEADER_LEN: usize = 16;
 /// The maximum length of a snappy block, compressed or not. Java's default block size is 32 KiB.
@@ -79,7 +79,7 @@ struct SnappyBytes<R> {
 }
 
 impl<R: Read> SnappyBytes<R> {
-    /// Returns false at the end of the stream.
+    /// Decompresses the next block into `piece`. Returns `false` at the end of the stream.
     fn next_piece(&mut self) -> io::Result<bool> {
         let invalid = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
         if !std::mem::replace(&mut self.has_begun, true) {

@@ -18,7 +18,8 @@ use crate::wire::txn::{TxnDigest, TxnHeader};
 /// The ACL number that a dump shows for the open ACL (`world:anyone` with all permissions).
 const OPEN_LIST: u32 = u32::MAX;
 
-/// Shows the items of one log file and returns whether it is valid. A torn tail counts as valid.
+/// Passes each item of one log file to `show`, and returns whether the file is valid. A file with a torn tail counts as
+/// valid.
 ///
 /// # Errors
 /// If the disk fails.
@@ -68,7 +69,8 @@ pub fn snapshot(
     show: &mut dyn FnMut(SnapshotItem<'_>),
 ) -> Result<bool, StorageError> {
     let len = disk.list()?.iter().find(|entry| entry.name == name).map_or(0, |entry| entry.len);
-    // No log is replayed, so keep the znodes that were created while the snapshot was written.
+    // An import skips the znodes that were created while the snapshot was written, because the log recreates them. A
+    // dump replays no log, so it must load them.
     let read = snap_file::read(disk, name, (zxid, Zxid::ZERO), tree::Options::default(), &mut |_| {});
     let Snapshot { tree, sessions, .. } = match read {
         Ok(snapshot) => snapshot,

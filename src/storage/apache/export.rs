@@ -1,4 +1,5 @@
-//! Exports our folder in Apache's formats: a snapshot, and a log with the records after it.
+//! Exports this server's data directory in Apache's formats: a snapshot, and a log with the records after that
+//! snapshot.
 //!
 //! A snapshot alone is not enough. An Apache leader may tell this member to discard uncommitted transactions, and
 //! Apache can discard them only from its log. The log begins with a record that has the snapshot's own zxid. Without
@@ -32,14 +33,14 @@ const SLICE_LEN: usize = 256 << 10;
 
 /// The format version in the header of snapshots and logs.
 const VERSION: i32 = 2;
-/// The `dbid` values that Apache writes.
+/// The database ids (`dbid`) that Apache writes in the headers of snapshot files and log files.
 const SNAPSHOT_DATABASE: i64 = -1;
 const LOG_DATABASE: i64 = 0;
 
 /// Why an export failed. The caller must remove the partial output.
 #[derive(Debug, Error)]
 pub enum ExportError {
-    /// Our files cannot be read.
+    /// This server's own files cannot be read.
     #[error(transparent)]
     Storage(#[from] StorageError),
     /// There is nothing to export.
@@ -85,22 +86,22 @@ pub trait Target {
 /// The result of an export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Exported {
-    /// The last transaction.
+    /// The zxid of the last exported transaction.
     pub zxid: Zxid,
-    /// Znodes of the newest state.
+    /// The number of znodes in the newest state.
     pub znodes: u64,
-    /// Sessions of the newest state.
+    /// The number of sessions in the newest exported state.
     pub sessions: u64,
-    /// Records after the snapshot.
+    /// The number of records after the snapshot.
     pub records: u64,
-    /// The epochs that the server accepted.
+    /// The server's accepted and current epochs.
     pub epochs: Epochs,
 }
 
 /// Exports the data on `disk`.
 ///
 /// # Errors
-/// If our files are damaged, or the new ones cannot be written.
+/// If this server's files are damaged, or the exported files cannot be written.
 pub fn export(
     disk: &mut dyn Disk,
     how: &recovery::Options,
@@ -122,7 +123,8 @@ pub fn export(
     if how.is_member {
         write_epochs(target, epochs, zxid)?;
     }
-    // If possible, copy Apache's own files: Apache could not truncate uncommitted changes that are in our snapshot.
+    // Our snapshot may contain uncommitted changes, and Apache cannot truncate changes inside a snapshot. So copy the
+    // files that we imported from Apache instead, if possible.
     let copied = match imported.filter(|_| how.is_member && snapshot == Some(zxid)) {
         Some(imported) => copy_imported(imported, (zxid, digest), how, target, progress)?,
         None => None,
@@ -140,7 +142,8 @@ fn write_failed(file: &str) -> impl Fn(io::Error) -> ExportError {
 
 fn write_epochs(target: &mut dyn Target, epochs: Epochs, last: Zxid) -> Result<(), ExportError> {
     // After a crash while synchronizing with a leader, the last zxid may have an epoch above `current`. Apache would
-    // refuse to start, so raise `current`. This is safe: a log that reaches an epoch has all earlier history too.
+    // refuse to start, so raise `current`. This is safe: a log that contains a transaction of an epoch also contains
+    // all history before that epoch.
     let current = epochs.current.max(last.epoch());
     for (name, epoch) in [(ACCEPTED_NAME, epochs.accepted.max(current)), (CURRENT_NAME, current)] {
         let write = |mut out: Box<dyn Write>| out.write_all(epoch.0.to_string().as_bytes()).and_then(|()| out.flush());
@@ -149,7 +152,8 @@ fn write_epochs(target: &mut dyn Target, epochs: Epochs, last: Zxid) -> Result<(
     Ok(())
 }
 
-/// Writes our snapshot and our log. Returns the number of records after the snapshot.
+/// Converts this server's snapshot and log to Apache's formats, and writes them to `target`. Returns the number of
+/// records after the snapshot.
 fn convert(
     disk: &mut dyn Disk,
     snapshot: Option<Zxid>,
@@ -230,7 +234,7 @@ fn copy_snapshot(disk: &mut dyn Disk, name: &str, target: &mut dyn Target) -> Re
     out.flush().map_err(write_failed(name))
 }
 
-/// Writes the log for a snapshot, beginning with a record that has the snapshot's zxid.
+/// Writes the log that accompanies an exported snapshot. The log begins with a record that has the snapshot's zxid.
 struct LogWriter {
     name: String,
     out: Box<dyn Write>,
@@ -250,7 +254,7 @@ impl LogWriter {
         Ok(Self { name, out, base, last: Zxid::ZERO, records: 0 })
     }
 
-    /// Ignores records before the snapshot and duplicates.
+    /// Appends a record to the exported log. Ignores duplicates and records that are older than the snapshot.
     fn append(&mut self, zxid: Zxid, payload: &[u8]) -> Result<(), ExportError> {
         if zxid < self.base || zxid <= self.last {
             return Ok(());
@@ -263,9 +267,9 @@ impl LogWriter {
         put_record(&mut *self.out, payload).map_err(write_failed(&self.name))
     }
 
-    /// Makes sure that the log begins with the snapshot's zxid, so that Apache can truncate back to the snapshot. If
-    /// our log lacks that record, a failed transaction with this zxid is written as a placeholder. Apache never replays
-    /// it.
+    /// Makes sure that the exported log begins with the snapshot's zxid, so that Apache can truncate back to the
+    /// snapshot. If this server's log has no record with that zxid, a failed transaction is written as a placeholder.
+    /// Apache never replays the placeholder.
     fn ensure_base(&mut self) -> Result<(), ExportError> {
         if self.last >= self.base {
             return Ok(());
@@ -305,7 +309,8 @@ fn put_record(out: &mut dyn Write, payload: &[u8]) -> io::Result<()> {
     out.write_all(&[txn_log::END])
 }
 
-/// Streams a snapshot file, buffering 256 KiB and one record. The module `snap_file` describes the format.
+/// Writes a snapshot file to `out` as a stream. It buffers only 256 KiB plus one record. The module `snap_file`
+/// describes the format.
 pub fn write_snapshot(out: &mut dyn Write, version: Version, sessions: Vec<(SessionId, i32)>) -> io::Result<()> {
     write_file(out, version, sessions, false)
 }

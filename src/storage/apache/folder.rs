@@ -36,7 +36,7 @@ const LOG_PREFIX: &str = "log.";
 pub struct Options {
     /// Options of the tree.
     pub tree: tree::Options,
-    /// What to do about damage.
+    /// How to handle a corrupted record.
     pub damage: Damage,
     /// Whether a log is assumed to hold the whole history if the folder has no snapshot (`snapshot.trust.empty`).
     pub trusts_empty: bool,
@@ -46,7 +46,7 @@ pub struct Options {
 pub struct Found {
     /// The newest state.
     pub tree: Tree,
-    /// The sessions of that state, with their timeouts in ms.
+    /// The sessions that belong to `tree`, with their timeouts in milliseconds.
     pub sessions: BTreeMap<SessionId, i32>,
     /// The snapshot's zxid and file name. `None` if there is only a log.
     pub snapshot: Option<(Zxid, String)>,
@@ -62,7 +62,8 @@ pub struct Found {
     pub deleted_ephemerals: usize,
     /// The number of readable records that were skipped because of [`Damage::CutAt`] or [`Damage::StopBefore`].
     pub dropped: u64,
-    /// The number of transactions after which the tree digest differed from the logged one, and the first such zxid.
+    /// The number of digest mismatches, and the zxid of the first one. A mismatch means that the tree's digest after a
+    /// transaction differed from the digest in the log.
     pub digest_mismatches: (u64, Option<Zxid>),
     digests: Digests,
 }
@@ -70,7 +71,7 @@ pub struct Found {
 /// File names with their zxids, in ascending order.
 type Names = Vec<(Zxid, String)>;
 
-/// The files of a folder that begin with `prefix`.
+/// The files in the folder whose names begin with `prefix`.
 fn names(disk: &mut dyn Disk, prefix: &str) -> Result<Names, DiskError> {
     let zxid = |name: &str| i64::from_str_radix(plain_name(name).strip_prefix(prefix)?, 16).ok().map(Zxid);
     let mut found: Names =
@@ -95,7 +96,8 @@ pub fn logs(disk: &mut dyn Disk) -> Result<Vec<(Zxid, String)>, DiskError> {
     names(disk, LOG_PREFIX)
 }
 
-/// `acceptedEpoch` and `currentEpoch`. None if the file is missing: a standalone server does not write them.
+/// Reads the files `acceptedEpoch` and `currentEpoch`. A missing file yields `None`. A standalone server writes neither
+/// file.
 ///
 /// # Errors
 /// If one of the files does not contain a number.
@@ -112,7 +114,7 @@ pub struct LogEnd {
     pub time_ms: i64,
     /// Its offset in the file.
     pub offset: u64,
-    /// Its checksum.
+    /// The record's checksum.
     pub sum: u32,
 }
 
@@ -146,8 +148,8 @@ pub fn log_end(disk: &mut dyn Disk) -> Result<Option<LogEnd>, StorageError> {
     Ok(None)
 }
 
-/// Recovers the state. Returns `None` if there is no data. `snapshots` and `logs` are `version-2` in `dataDir` and in
-/// `dataLogDir`.
+/// Recovers the state. Returns `None` if there is no data. `snapshots` is the `version-2` folder in `dataDir`, and
+/// `logs` is the `version-2` folder in `dataLogDir`.
 ///
 /// # Errors
 /// See [`ReadError`].
@@ -197,7 +199,8 @@ impl Folder<'_> {
         let last = found.tree.view().zxid();
         match found.digests {
             Digests { last_matches: Some(false), matched: None } => Err(ReadError::Diverged { last }),
-            // Digests last matched in an earlier epoch. That epoch may lack its last records: zxids cannot show that.
+            // The digests last agreed in an earlier epoch. The log may lack the last records of that epoch, because
+            // zxids do not reveal a gap at the end of an epoch.
             Digests { last_matches: Some(false), matched: Some(matched) } if matched.epoch() < last.epoch() => {
                 drop(found);
                 let doubt = format!(
@@ -208,8 +211,8 @@ impl Folder<'_> {
                 found.iter_mut().for_each(|found| found.doubts.push(doubt.clone()));
                 Ok(found)
             }
-            // The digests match, or the zxids prove that no transaction is missing since the last match. In the second
-            // case every member computes this same tree, so Apache's leader must have logged a wrong digest.
+            // Either the digests match, or the zxids prove that no transaction is missing since they last matched. In
+            // the second case every member computes this same tree, so Apache's leader must have logged a wrong digest.
             _ => Ok(Some(found)),
         }
     }
@@ -231,10 +234,10 @@ impl Folder<'_> {
         self.read(Damage::CutAt(cut), Zxid::MAX)
     }
 
-    /// Loads the newest snapshot that has no change after `newest_max`, and replays the log on it. This may take two
-    /// passes. The first pass does not load the znodes created after the snapshot's zxid, because it expects the log to
-    /// create them. If the log turns out to have a gap, their transactions may be missing. A second pass then loads the
-    /// znodes created after the start of the gap from the snapshot.
+    /// Loads the newest snapshot that has no change after `newest_max`, and replays the log on top of it. Apache's
+    /// snapshots can contain znodes that were created after the snapshot's zxid. The first pass skips these znodes,
+    /// because replaying the log should create them. If the log has a gap, their transactions may be missing. In that
+    /// case, a second pass reloads the snapshot and keeps the znodes that were created after the gap began.
     fn read(&mut self, damage: Damage, newest_max: Zxid) -> Result<Option<Found>, ReadError> {
         let cut = if let Damage::CutAt(cut) = damage { cut } else { Zxid::MAX };
         let mut followed_through = self.log_end.min(cut);
@@ -250,9 +253,10 @@ impl Folder<'_> {
         }
     }
 
-    /// Loads the newest valid snapshot whose zxid is at most `cut` and that has no change after `newest_max`. Without a
-    /// snapshot, starts from an empty tree if `trusts_empty` is set. Znodes created after the snapshot's zxid and up to
-    /// `followed_through` are left out, because the caller expects the log to create them.
+    /// Loads the newest valid snapshot that meets two conditions: its zxid is at most `cut`, and it contains no change
+    /// after `newest_max`. If there is no snapshot and `trusts_empty` is set, starts from an empty tree. Skips the
+    /// znodes that were created after the snapshot's zxid and up to `followed_through`, because the caller expects the
+    /// log to create them.
     fn start(
         &mut self,
         cut: Zxid,
@@ -293,18 +297,20 @@ impl Folder<'_> {
     fn finish(&self, start: Start, replay: Replay) -> Result<Found, ReadError> {
         let Replay { mut applied, dropped, mut doubts, mut warnings, files_read, digests, awaited, .. } = replay;
         if let Some((zxid, damage)) = start.passed_over {
-            // A gap in the log after the older snapshot is fatal, except on an ensemble member, whose leader fills it.
+            // The newest snapshot is damaged, so the replay began at an older one. A gap in the log after that snapshot
+            // is fatal, except on an ensemble member, which gets the missing records from its leader.
             if let Some(gap) = doubts.first().filter(|_| self.options.damage != Damage::StopBefore) {
                 tracing::error!(target: "import", gap, "cannot import: the newest snapshot is damaged, and the log after the older one has a gap");
                 return Err(damage.into());
             }
-            // The damaged snapshot may have come from a leader, and may then hold changes that are not in this log.
+            // If the damaged snapshot came from a leader, it may hold changes that are not in this log.
             let is_replaced = awaited.is_none() || digests.matched >= Some(zxid);
             let list = if is_replaced { &mut warnings } else { &mut doubts };
             list.push(format!("{damage}: using an older snapshot and the log"));
         }
         let last = applied.tree.view().zxid();
-        // A member of a new ensemble has no log yet. Do not report that as a doubt, or the member could not vote.
+        // A member of a new ensemble has no log yet. Do not report possible data loss in that case, because the member
+        // would then be unable to vote.
         let is_unused_member = self.options.damage == Damage::StopBefore
             && last.counter() == 0
             && start.newest.counter() == 0
@@ -341,15 +347,17 @@ impl Folder<'_> {
 }
 
 /// Deletes ephemerals whose session is in neither the snapshot nor the log, as an Apache server does when it starts.
-/// Returns their number. Fails if some of them are really TTL znodes, which look like ephemerals when extended types
-/// are disabled. The `ephemeralOwner` of a TTL znode starts with 0xff and 16 zero bits.
+/// Returns the number of deleted znodes. Fails if some of them are really TTL znodes, which look like ephemerals when
+/// extended types are disabled. A TTL znode is recognized by its `ephemeralOwner`, which starts with 0xff and 16 zero
+/// bits.
 pub(super) fn end_lost_sessions(applied: &mut Applied) -> Result<usize, ReadError> {
     const EXTENDED: OwnerOptions = OwnerOptions { extended_types: true, emulate_353: false };
     let view = applied.tree.view();
     let lost: Vec<SessionId> =
         view.ephemeral_sessions().filter(|session| !applied.sessions.contains_key(session)).collect();
     let count = |session: &SessionId| view.ephemeral_count_of(*session);
-    // Session ids of server 255 also start with 0xff. They differ from TTL owners, because a timestamp comes next.
+    // Session ids of server 255 also start with 0xff. But they continue with a timestamp, not with the 16 zero bits of
+    // a TTL owner.
     let ttls = lost.iter().filter(|session| OwnerKind::of(session.0, EXTENDED) == OwnerKind::Ttl).map(count).sum();
     if ttls > 0 {
         return Err(ReadError::TtlDisabled(ttls));

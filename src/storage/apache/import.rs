@@ -1,8 +1,8 @@
 //! Writes an imported state to our empty folder.
 //!
 //! The state is installed like a snapshot from a leader. The import takes effect when the first log segment gets its
-//! final name. If the power fails before that, our folder has no data, and the next start repeats the import. The
-//! epochs are saved before the state, so that the server cannot forget an epoch that it has promised to a leader.
+//! final name. If the power fails before that, this server's folder has no data, and the next start repeats the import.
+//! The epochs are saved before the state, so that the server cannot forget an epoch that it has accepted from a leader.
 
 use super::folder::Found;
 use super::origin::{self, Origin, Standing};
@@ -17,14 +17,15 @@ use crate::storage::image::ImageSource;
 /// The epochs of Apache's server, for a member of an ensemble.
 ///
 /// # Errors
-/// If the epochs contradict each other or the zxid `last`. An Apache server would also refuse to start in that case.
+/// If the epochs contradict each other or the last zxid (`last`). An Apache server would also refuse to start in that
+/// case.
 pub fn epochs_of(apache: &Standing, last: Zxid) -> Result<Epochs, StorageError> {
     epochs::of_apache(apache.accepted, apache.current, last)
 }
 
 /// The input of [`install`].
 pub struct Import {
-    /// The state.
+    /// The tree and sessions that were read from Apache's folder.
     pub found: Found,
     /// The epochs, if the server is an ensemble member.
     pub epochs: Option<Epochs>,
@@ -49,7 +50,7 @@ pub fn install(
 ) -> Result<(), StorageError> {
     let Import { found, epochs, apache } = import;
     if let Some(epochs) = epochs {
-        // Never lower the accepted epoch: even a member without data may already have promised one to a leader.
+        // Never lower the accepted epoch: even a member without data may already have accepted a leader's epoch.
         let accepted = Some(epochs.accepted.max(epochs::read(disk, Zxid::ZERO)?.epochs.accepted));
         epochs::save(disk, EpochChange { accepted, history: None, ..epochs.into() })?;
     }
@@ -61,8 +62,9 @@ pub fn install(
     origin::save(disk, &Origin { apache, own })
 }
 
-/// Replaces the state of `log`, and starts a new log with the id `log_ids[1]`. After an inner error (`Ok(Err(_))`), the
-/// old state is unchanged. After an outer error, the folder may have the old or the new state.
+/// Replaces the state stored in `log` with `source`, and starts a new log with the id `log_ids[1]`. After an inner
+/// error (`Ok(Err(_))`), the old state is unchanged. After an outer error, the folder may have the old or the new
+/// state.
 pub(super) fn install_state(
     disk: &mut dyn Disk,
     source: ImageSource,

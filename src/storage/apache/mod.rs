@@ -38,11 +38,11 @@ pub use snap_file::{Snapshot, read_snapshot};
 pub use txn_log::{LogRecord, Next, TxnLog};
 pub use write::SnapWriter;
 
-/// The end of the znodes.
+/// The path that marks the end of the znodes in a snapshot.
 const END_OF_ZNODES: &str = "/";
 /// The leader sends this after the snapshot.
 const SIGNATURE: &str = "BenWasHere";
-/// The number of the open ACL, which is not in the ACL table.
+/// The ACL number that stands for the open ACL (`world:anyone`). This ACL has no entry in the ACL table.
 const OPEN_LIST: i64 = -1;
 /// Bytes after a znode's data: the ACL number and the stat.
 const ZNODE_TAIL_LEN: usize = 8 + 4 * 8 + 3 * 4 + 2 * 8;

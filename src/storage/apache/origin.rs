@@ -1,8 +1,8 @@
 //! Decides whether Apache's folder or ours has the newest data.
 //!
-//! The file `origin` in our folder summarizes Apache's folder at the last import or export. If the summary still
-//! matches at startup, Apache has not run since. Otherwise [`decide`] compares both folders, so that a stale one is
-//! never used silently.
+//! The file `origin` in our folder summarizes Apache's folder at the last import or export. If Apache's folder still
+//! fits that summary at startup, Apache has not run since. Otherwise [`decide`] compares both folders, so that a stale
+//! one is never used silently.
 //!
 //! ```text
 //!  offset size
@@ -28,7 +28,7 @@ use crate::storage::epochs::{self, EpochChange, Epochs};
 use crate::storage::error::StorageError;
 use crate::storage::log::format::{get_u32, get_u64, put_u32, put_u64};
 
-/// The file's name.
+/// The name of the file that summarizes Apache's folder.
 pub const NAME: &str = "origin";
 const MAGIC: &[u8; 8] = b"zoorigin";
 const VERSION: u32 = 1;
@@ -39,7 +39,7 @@ const CRC: usize = 76;
 pub struct Standing {
     /// `acceptedEpoch`, if there is such a file.
     pub accepted: Option<Epoch>,
-    /// `currentEpoch`, if there is such a file.
+    /// The epoch in Apache's `currentEpoch` file, if that file exists.
     pub current: Option<Epoch>,
     /// The newest snapshot.
     pub snapshot: Zxid,
@@ -48,7 +48,7 @@ pub struct Standing {
 }
 
 impl Standing {
-    /// Summarizes `version-2` in `dataDir` and in `dataLogDir`. Returns `None` if there is no data.
+    /// Summarizes Apache's `version-2` folders in `dataDir` and in `dataLogDir`. Returns `None` if they hold no data.
     ///
     /// # Errors
     /// If a disk fails or an epoch file is invalid.
@@ -62,7 +62,7 @@ impl Standing {
         Ok(Some(Self { accepted, current, snapshot: snapshot.unwrap_or(Zxid::ZERO), log_end }))
     }
 
-    /// The last transaction.
+    /// The zxid of the newest transaction in the log or the snapshot.
     pub fn last(&self) -> Zxid {
         self.log_end.map_or(Zxid::ZERO, |end| end.zxid).max(self.snapshot)
     }
@@ -92,12 +92,13 @@ impl Standing {
     }
 }
 
-/// The content of the file.
+/// The content of the `origin` file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Origin {
-    /// Apache's folder at the time of saving.
+    /// A summary of Apache's folder at the time when this file was saved.
     pub apache: Standing,
-    /// The last zxid of our folder at the time of saving, or [`OTHER_STATE`] if the two folders had different states.
+    /// The last zxid of our folder when the `origin` file was saved, or [`OTHER_STATE`] if our folder and Apache's had
+    /// different states then.
     pub own: Zxid,
 }
 
@@ -110,9 +111,9 @@ pub const OTHER_STATE: Zxid = Zxid(-1);
 pub struct OwnEnd {
     /// The last transaction.
     pub zxid: Zxid,
-    /// The epochs that a member accepted.
+    /// The accepted epoch and the current epoch of an ensemble member.
     pub epochs: Epochs,
-    /// When the last transaction was made, ms since 1970; none if the log has no record.
+    /// The time of the last transaction, in milliseconds since 1970. `None` if the log has no record.
     pub time_ms: Option<i64>,
 }
 
@@ -137,11 +138,12 @@ pub enum Decision {
     Unknown,
 }
 
-/// Decides which folder to use. `own` is `None` if ours has no data.
+/// Decides whether to use Apache's data folder or this server's. `own` is `None` if this server's folder has no data.
 pub fn decide(apache: &Standing, origin: Option<&Origin>, own: Option<&OwnEnd>, is_member: bool) -> Decision {
     let Some(own) = own else { return Decision::Apache };
     match origin {
-        // Apache has since followed a newer leader. Its log may hold nothing new, but may have been truncated.
+        // Apache has followed a newer leader since `origin` was saved. Use its folder even if it has no new
+        // transactions, because that leader may have truncated Apache's log.
         Some(origin) if is_member && apache.current > origin.apache.current.max(Some(own.epochs.current)) => {
             Decision::Apache
         }
@@ -159,7 +161,8 @@ pub fn decide(apache: &Standing, origin: Option<&Origin>, own: Option<&OwnEnd>, 
         Some(_) if is_member => Decision::OwnInDoubt,
         Some(_) => Decision::Unknown,
         None if is_member => Decision::Own,
-        // `origin` is missing after an upgrade or a power failure. Use our folder if it is not older than Apache's.
+        // `origin` can be missing after an upgrade or a power failure. In that case, use our folder unless it is older
+        // than Apache's.
         None if own.zxid >= apache.last() && own.time_ms.is_none_or(|time_ms| time_ms >= apache.time_ms()) => {
             Decision::Own
         }
@@ -167,8 +170,8 @@ pub fn decide(apache: &Standing, origin: Option<&Origin>, own: Option<&OwnEnd>, 
     }
 }
 
-/// Reads the `origin` file. Returns `None` if it is missing or damaged, in which case [`decide`] compares the two
-/// folders directly.
+/// Reads the `origin` file. Returns `None` if it is missing or damaged. In that case [`decide`] compares Apache's
+/// folder directly with ours.
 ///
 /// # Errors
 /// If the disk fails.
@@ -201,7 +204,7 @@ pub fn read(disk: &mut dyn Disk) -> Result<Option<Origin>, StorageError> {
     Ok(Some(Origin { apache, own: zxid(16) }))
 }
 
-/// Saves the file durably. The disk must be idle.
+/// Saves the `origin` file durably. No other disk operation may be in progress.
 ///
 /// # Errors
 /// If the disk fails. The file then has its old or its new content.
@@ -227,8 +230,9 @@ pub fn save(disk: &mut dyn Disk, origin: &Origin) -> Result<(), StorageError> {
     epochs::replace_file(disk, NAME, block)
 }
 
-/// Saves the decision to use our folder. A member keeps the higher of the two folders' accepted epochs. `in_doubt`
-/// means that Apache may have acknowledged transactions that our folder lacks. The disk must be idle.
+/// Saves the decision to use this server's own data folder instead of Apache's. An ensemble member keeps the higher of
+/// the two folders' accepted epochs. Set `in_doubt` if Apache may have acknowledged transactions that this server's
+/// folder lacks. The disk must have no operation in progress.
 ///
 /// # Errors
 /// If the disk fails.
@@ -297,7 +301,7 @@ mod tests {
                 Decision::Apache,
                 "only Apache's directory has advanced"
             );
-            // Both folders have advanced.
+            // Both Apache's directory and this server's own directory have advanced.
             let expected = if is_member { Decision::Apache } else { Decision::Unknown };
             assert_eq!(decide(&later, Some(&origin), Some(&own(2, 50, 2000))), expected);
             let expected = if is_member { Decision::OwnInDoubt } else { Decision::Unknown };

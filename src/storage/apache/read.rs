@@ -17,9 +17,9 @@ const PROC_PREFIX: &str = "/zookeeper";
 /// Size limits for the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The longest path, data or ACL. A longer one is rejected before it is buffered.
+    /// The maximum size in bytes of a path, a znode's data or an ACL. A larger one is rejected before it is buffered.
     pub record_bytes_max: usize,
-    /// The longest snapshot.
+    /// The maximum size of a whole snapshot, in bytes.
     pub body_bytes_max: u64,
 }
 
@@ -36,7 +36,7 @@ pub enum SnapError {
     /// An invalid length or count.
     #[error("invalid snapshot at offset {offset}: a length of {len} for {what}")]
     BadLength {
-        /// The offset in the body.
+        /// The byte offset in the snapshot's body.
         offset: u64,
         /// The field that the length belongs to.
         what: &'static str,
@@ -51,7 +51,7 @@ pub enum SnapError {
         /// The fault that was found.
         what: String,
     },
-    /// More bytes than the limit.
+    /// The snapshot exceeds the size limit.
     #[error("the snapshot has more than {0} bytes")]
     TooLong(u64),
     /// The znodes do not form a tree.
@@ -84,7 +84,7 @@ pub enum Pushed {
 ///   zxid. The znode denies all access until that transaction is replayed.
 pub struct SnapReader {
     zxid: Zxid,
-    /// The caller replays transactions up to this zxid.
+    /// The zxid of the last transaction that the caller will replay after loading this snapshot.
     followed_through: Zxid,
     /// Whether the body ends with the signature "BenWasHere".
     is_signed: bool,
@@ -96,10 +96,11 @@ pub struct SnapReader {
     sessions: BTreeMap<SessionId, i32>,
     lists: BTreeMap<i64, AclId>,
     closed_list: Option<AclId>,
-    /// The paths of the znodes that are not loaded, because the replay of their transactions creates them.
+    /// The paths of the znodes that are skipped while loading. They are created later, when their transactions are
+    /// replayed.
     left_out: BTreeSet<Box<str>>,
     section: ReadSection,
-    /// For a partly received ACL: the bytes scanned and the number of entries left.
+    /// Progress through an ACL that has only partly arrived: the bytes scanned and the number of entries left.
     scan: Option<(usize, u32)>,
     /// The start of an incomplete record.
     kept: Vec<u8>,
@@ -129,7 +130,7 @@ enum Step {
 }
 
 impl SnapReader {
-    /// For the snapshot that follows a SNAP packet with this zxid.
+    /// Creates a reader for the snapshot that follows a SNAP packet. `zxid` is the zxid of that packet.
     pub fn new(options: tree::Options, zxid: Zxid, limits: Limits) -> Self {
         let loader = Loader::new(options);
         let part = loader.part();
@@ -153,8 +154,8 @@ impl SnapReader {
         }
     }
 
-    /// Creates a reader for a snapshot file. The caller replays transactions up to `followed_through`. Znodes created
-    /// after `followed_through` are loaded from the snapshot, because no replayed transaction would create them.
+    /// Creates a reader for a snapshot file. The caller will replay transactions up to the zxid `followed_through`.
+    /// Znodes created after that zxid are loaded from the snapshot, because no replayed transaction would create them.
     pub fn of_file(options: tree::Options, zxid: Zxid, followed_through: Zxid, limits: Limits) -> Self {
         Self { followed_through, is_signed: false, ..Self::new(options, zxid, limits) }
     }
@@ -164,7 +165,7 @@ impl SnapReader {
         self.newest
     }
 
-    /// Znodes so far.
+    /// The number of znodes read so far.
     pub fn znodes(&self) -> u64 {
         self.part.len() as u64
     }
@@ -297,7 +298,8 @@ impl SnapReader {
         u32::try_from(count).map_err(|_| SnapError::BadLength { offset: self.taken, what, len: count.into() })
     }
 
-    /// Reads the length at offset `at`, or `None` if it has not arrived yet. -1 means null.
+    /// Reads the length field at offset `at`. Returns `None` if `bytes` does not contain the whole field yet. A length
+    /// of -1 means null.
     fn len_at(&self, bytes: &[u8], at: usize, what: &'static str) -> Result<Option<i32>, SnapError> {
         let Some(field) = bytes.get(at..).and_then(<[u8]>::first_chunk) else { return Ok(None) };
         let len = i32::from_be_bytes(*field);
@@ -307,7 +309,8 @@ impl SnapReader {
         Ok(Some(len))
     }
 
-    /// Returns the end of an ACL, or the number of bytes needed to continue. Resumes the previous scan.
+    /// Finds the end of the ACL in `bytes`. The inner result is `Ok` with the end offset, or `Err` with the length that
+    /// `bytes` must reach before the scan can continue. The next call resumes the scan where this one stopped.
     fn list_end(&mut self, bytes: &[u8]) -> Result<Result<usize, usize>, SnapError> {
         let (mut at, mut left) = match self.scan {
             Some(scan) => scan,

@@ -31,7 +31,7 @@ use crate::wire::op::OpCode;
 use crate::wire::session_key::KeyChange;
 use crate::wire::txn::{Txn, TxnHeader};
 
-/// The name of the file in errors.
+/// How error messages refer to the file.
 const NAME: &str = "the snapshot";
 
 /// The highest epoch that a restored file may have. Epochs never decrease, so without this limit one wrong file could
@@ -53,7 +53,7 @@ pub struct State {
 /// ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// The history id for a member.
+    /// The history id that an ensemble member has after the restore.
     pub history: HistoryId,
     /// The id of the new log.
     pub log_id: u64,
@@ -84,7 +84,8 @@ impl State {
         if tree.view().znode("/zookeeper").is_none() {
             return Err(unusable("it has no znode /zookeeper".to_owned()));
         }
-        // Reserved znodes must be persistent, or the server would delete them. A member needs `/zookeeper` to start.
+        // Reserved znodes must be persistent. Otherwise the server would delete them, and a member cannot start without
+        // `/zookeeper`.
         let is_temporary =
             |path: &&str| tree.view().znode(path).is_some_and(|znode| znode.persisted().ephemeral_owner != 0);
         if let Some(path) = RESERVED.into_iter().find(is_temporary) {
@@ -95,7 +96,8 @@ impl State {
         tree.apply(&header, &Txn::Error { err: ErrorCode::OK }, &mut Vec::new());
         // Clear the configuration, which may list another ensemble's members. A member writes its own at startup.
         tree.set_config(b"", Zxid::ZERO, WallTime(0), &mut Vec::new());
-        // Withdraw the key from which we derive session passwords: sessions that Apache created do not use it.
+        // Withdraw the key from which this server derives session passwords. Sessions that Apache's server created do
+        // not use it.
         tree.change_session_key(KeyChange::Withdraw);
         let mut applied = Applied::new(tree, sessions);
         end_lost_sessions(&mut applied).map_err(|error| unusable(error.to_string()))?;
@@ -123,11 +125,12 @@ pub fn fingerprint(view: &View) -> u64 {
     stats.map(|stat| hash([stat.czxid.0, stat.mzxid.0, stat.aversion.into()])).fold(0, u64::wrapping_add)
 }
 
-/// Replaces the state of `log` with `state`. `epochs` are the server's saved epochs, or `None` on a standalone server.
-/// `log_id` is a random id that is used only to open `log` if it is empty. The new log gets the id from `plan`.
+/// Replaces the state stored in `log` with `state`. `epochs` are the server's saved epochs, or `None` on a standalone
+/// server. The new log gets the id `plan.log_id`. The argument `log_id` is a random id for the old log, needed only if
+/// that log is empty.
 ///
 /// # Errors
-/// If the disk fails. The server must not start before a later call has succeeded.
+/// If the disk fails. In that case, the server must not start until `install` has been called again and has succeeded.
 pub fn install(
     disk: &mut dyn Disk,
     state: State,
@@ -153,7 +156,8 @@ pub fn install(
         }
     }
     if epochs.is_some() {
-        // Save the new id separately: on a full disk `epochs::save` would silently keep the old id, but this fails.
+        // Save the history id separately, so that a full disk causes an error. `epochs::save` would silently keep the
+        // old id.
         epochs::save_history(disk, plan.history)?;
         epochs::save(disk, EpochChange { current: Some(Epoch(0)), in_doubt: Some(false), ..EpochChange::default() })?;
     }

@@ -1,5 +1,5 @@
-//! Reads Apache's `snapshot.<zxid>` files (`FileSnap`). The body is the same as after a SNAP packet, without the
-//! signature:
+//! Reads Apache's `snapshot.<zxid>` files (`FileSnap`). The file's body has the same format as the state that a leader
+//! sends after a SNAP packet, except that it lacks the final signature. The file layout is:
 //!
 //! ```text
 //! i32 "ZKSN", i32 version 2, i64 -1
@@ -26,13 +26,13 @@ use crate::tree::{self, Tree};
 
 pub(super) const MAGIC: &[u8; 4] = b"ZKSN";
 pub(super) const HEADER_LEN: usize = 16;
-/// The string "/" with its length prefix, which follows each checksum in the file.
+/// The bytes that follow each checksum in the file: the string "/" with its length prefix.
 const SEAL_END: &[u8] = b"\0\0\0\x01/";
-/// A checksum and "/".
+/// The length of the seal that ends a section: an 8-byte checksum, followed by `SEAL_END`.
 const SEAL_LEN: usize = 13;
 const DIGEST_LEN: usize = 20;
 const LAST_ZXID_LEN: usize = 8;
-/// Bytes given to the reader at once.
+/// The maximum number of bytes that are read from the file and passed to `SnapReader` in one step.
 const PIECE_LEN: usize = 256 << 10;
 
 /// The content of a snapshot.
@@ -56,7 +56,8 @@ pub(super) fn read(
     with_file(disk, name, |bytes| read_snapshot(bytes, name, (zxid, log_end), options, Limits::default(), progress))
 }
 
-/// Reads an uncompressed snapshot file from a stream. Besides the tree, it buffers one record and 256 KiB.
+/// Reads an uncompressed snapshot file from a stream. It needs memory only for the tree, one record and a 256 KiB
+/// buffer.
 ///
 /// The caller replays the log from `zxid` up to `log_end`. Znodes created in that range are not loaded, because the
 /// replay creates them. `name` appears in errors. `progress` receives the number of bytes read.
@@ -105,7 +106,8 @@ impl Sealed<'_> {
         Ok(array)
     }
 
-    /// Feeds the body to the reader. Returns the bytes that were read past its end.
+    /// Feeds the snapshot's body to `reader`. Returns the extra bytes that were read from the file after the end of the
+    /// body.
     fn body(&mut self, reader: &mut SnapReader, progress: &mut dyn FnMut(u64)) -> Result<Vec<u8>, StorageError> {
         let mut piece = vec![0; PIECE_LEN];
         loop {
@@ -141,7 +143,7 @@ impl Sealed<'_> {
             DIGEST.. => &[DIGEST_LEN],
             // A server with digests disabled writes only the last zxid.
             LAST_ZXID => &[LAST_ZXID_LEN],
-            // These parts are optional, so a truncated one is ignored.
+            // The digest and the last zxid are optional, so they are ignored if they are truncated.
             _ => &[],
         };
         for &len in parts {

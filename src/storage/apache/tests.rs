@@ -33,7 +33,7 @@ fn read(bytes: &[u8], zxid: Zxid) -> Result<(Tree, BTreeMap<SessionId, i32>), Sn
     reader.finish()
 }
 
-/// Formats the state in the same way as the Java program.
+/// Formats the state in the same way as the Java program that generated the fixture.
 fn text(version: &Version, sessions: &BTreeMap<SessionId, i32>) -> String {
     let mut text = String::new();
     for (session, timeout_ms) in sessions {
@@ -229,8 +229,8 @@ fn at_leisure() -> bool {
     !cfg!(debug_assertions)
 }
 
-/// Apache's leader keeps applying transactions while it writes a snapshot. It sends the changes after the packet's zxid
-/// again as transactions.
+/// Apache's leader keeps applying transactions while it writes a snapshot. The snapshot may therefore contain changes
+/// that are newer than the zxid in the SNAP packet. The leader sends those changes again as transactions.
 #[test]
 fn changes_newer_than_the_snapshot_zxid_are_left_to_transaction_replay() {
     // Read the body with an older zxid. Znodes created after that zxid are left out, with their subtrees.
@@ -243,7 +243,8 @@ fn changes_newer_than_the_snapshot_zxid_are_left_to_transaction_replay() {
     assert!(tree.view().iter().all(|znode| znode.persisted().czxid <= before));
     assert_eq!(tree.view().zxid(), before);
 
-    // A znode whose ACL is missing from the table denies all access until the `setACL` transaction is replayed.
+    // Give a znode an ACL id that is missing from the snapshot's ACL table. The znode must deny all access until a
+    // `setACL` transaction is replayed.
     let mut body = BODY.to_vec();
     let znode = body.windows(6).position(|window| window == b"/empty").expect("it is there");
     body[znode + 6 + 4..znode + 6 + 12].copy_from_slice(&77_i64.to_be_bytes());

@@ -6,7 +6,7 @@
 //! preallocated zeros
 //! ```
 //!
-//! Each checksum covers only its own record. An invalid record counts as corrupted if it was written to its end, or if
+//! Each checksum covers only its own record. An invalid record counts as corrupted if it was written completely, or if
 //! a valid record follows it. Any other invalid record counts as a torn write.
 
 use simd_adler32::Adler32;
@@ -19,13 +19,13 @@ use crate::wire::txn::{Txn, TxnHeader};
 
 pub(super) const MAGIC: &[u8; 4] = b"ZKLG";
 pub(super) const HEADER_LEN: usize = 16;
-/// Checksum and length.
+/// Bytes in a record's header, which holds the record's checksum and length.
 const HEAD_LEN: usize = 12;
-/// Ends every record.
+/// The byte that ends every record.
 pub(super) const END: u8 = b'B';
 /// The maximum length of a record. Apache writes a longer record only if `jute.maxbuffer` is set above this value.
 const RECORD_LEN_MAX: usize = 512 << 20;
-/// Bytes read at once.
+/// Number of bytes to read from the file at a time.
 const PIECE_LEN: usize = 256 << 10;
 
 /// An open log file.
@@ -58,26 +58,27 @@ pub enum Next<'a> {
     Record(LogRecord<'a>),
     /// The file ends, or only preallocated space follows.
     End {
-        /// The offset in the file.
+        /// The file offset at which the records end.
         offset: u64,
     },
     /// A torn write: the record is incomplete, and no valid record follows.
     Torn {
-        /// Where it begins.
+        /// The file offset at which the incomplete record begins.
         offset: u64,
     },
-    /// An invalid file header, or a corrupted record that is complete or followed by a valid one.
+    /// An invalid file header, or a corrupted record. Unlike a torn write, the record is either complete or followed by
+    /// a valid record.
     Damaged {
         /// The offset in the file.
         offset: u64,
-        /// The fault that was found.
+        /// A description of the corruption.
         what: &'static str,
         /// The offset of the next valid record, where reading continues.
         next: Option<u64>,
     },
 }
 
-/// The content at an offset.
+/// What was found at an offset in the log file: a record, zeros or invalid data.
 enum Found {
     Record(usize),
     Zeros,
@@ -85,7 +86,7 @@ enum Found {
 }
 
 impl TxnLog {
-    /// Opens a file.
+    /// Opens the Apache log file `name` for reading.
     ///
     /// # Errors
     /// If the disk fails.
@@ -158,7 +159,8 @@ impl TxnLog {
         let rest = &rest[..rest.len().min(len + 1)];
         let is_marked = rest.get(len) == Some(&END);
         if !begins_like_transaction(rest) {
-            // The length may be corrupted too, so skipping by it could miss later records.
+            // The data does not look like a transaction, so the length may be corrupted too. Skipping that many bytes
+            // could miss later records.
             return is_marked;
         }
         let real_len = len_by_checksum(rest, sum);
@@ -170,7 +172,7 @@ impl TxnLog {
         self.base + self.at as u64
     }
 
-    /// Reads the header. False if there is none.
+    /// Reads the file header. Returns `false` if the file does not start with a log header.
     fn begin(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         let is_log = self.fill(disk, 0, HEADER_LEN)? && self.buffer.starts_with(MAGIC);
         self.at = if is_log { HEADER_LEN } else { 0 };
@@ -201,7 +203,8 @@ impl TxnLog {
         }
     }
 
-    /// Examines the buffer at `place`, which must not be before [`Self::at`].
+    /// Reports whether a valid record, zeros or corrupted data begins at offset `place` of the buffer. `place` must not
+    /// be less than [`Self::at`].
     fn look(&mut self, disk: &mut dyn Disk, mut place: usize) -> Result<Found, DiskError> {
         place -= self.at;
         self.forget();
@@ -287,8 +290,8 @@ fn begins_like_transaction(bytes: &[u8]) -> bool {
     TxnHeader::decode(&mut Reader::new(bytes)).is_ok_and(|header| header.zxid > Zxid::ZERO && is_known(header.op))
 }
 
-/// Finds the length of a record whose length field is corrupted. Searches for an end marker such that the bytes before
-/// it match the checksum.
+/// Finds the length of a record whose length field is corrupted. Searches for an end marker whose preceding bytes have
+/// the checksum `sum`.
 fn len_by_checksum(bytes: &[u8], sum: u64) -> Option<usize> {
     let (mut running, mut summed) = (Adler32::new(), 0);
     (0..bytes.len()).filter(|&at| bytes[at] == END).find(|&at| {

@@ -7,7 +7,8 @@ use crate::ids::SessionId;
 use crate::tree::{AclEntry, AclId, Descent, Version, Znode};
 use crate::wire::jute::Put;
 
-/// Serializes a version of the tree and its sessions in Apache's format. Each slice is encoded on demand.
+/// Serializes a version of the tree and its sessions in Apache's format. The output is encoded on demand, one piece at
+/// a time.
 pub struct SnapWriter {
     sessions: std::vec::IntoIter<(SessionId, i32)>,
     lists: std::vec::IntoIter<(AclId, Arc<AclEntry>)>,
@@ -36,7 +37,8 @@ impl SnapWriter {
         Self { is_signed: true, ..Self::unsigned(version, sessions) }
     }
 
-    /// Writes the body of a file, which has no signature.
+    /// Creates a writer for the body of a snapshot file. Unlike the body after a SNAP packet, it does not end with the
+    /// signature "BenWasHere".
     pub fn unsigned(version: Version, sessions: Vec<(SessionId, i32)>) -> Self {
         let lists = version.saved_acls();
         Self {
@@ -106,7 +108,7 @@ impl SnapWriter {
     }
 }
 
-/// Apache numbers its ACLs from 1.
+/// Converts an ACL id to its number in Apache's files. Apache numbers ACLs from 1, and uses -1 for the open ACL.
 fn number_of(id: AclId) -> i64 {
     if id == AclId::OPEN { OPEN_LIST } else { i64::from(id.0) + 1 }
 }

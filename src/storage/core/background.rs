@@ -1,4 +1,5 @@
-//! Schedules the one operation that may run concurrently with a frame write, and dispatches its completion.
+//! Schedules background disk operations, such as snapshot writes, and handles their completions. Only one runs at a
+//! time, and it may run concurrently with a write to the log.
 
 use std::mem;
 
@@ -21,11 +22,11 @@ pub(super) enum Background {
     ZeroSync {
         sequence: u64,
     },
-    /// The sync that makes a new segment's length durable.
+    /// Syncs a new segment to make its file length durable.
     Reserve,
     /// Syncs a full segment that was written without `force_sync`.
     RetiredSync,
-    /// Syncs the current segment, written without `force_sync`, through this position.
+    /// Syncs the current segment up to and including this position. Used when `force_sync` is off.
     LogSync(Position),
     Marker(Marker),
     SnapshotWrite,
@@ -52,7 +53,7 @@ pub(super) struct BackgroundSlot {
     /// Whether a slice (one short step of background work) may still run before the next frame. Under load, each frame
     /// allows one slice.
     has_slice: bool,
-    /// The core has not tried to start background work since it submitted the last frame.
+    /// Whether the log core should try to start background work before it submits the next frame.
     is_turn_due: bool,
 }
 
@@ -177,7 +178,8 @@ impl LogCore {
             }
             Background::SnapshotRead => self.complete_snapshot_read(block, result),
             Background::PurgeRemove => self.complete_purge_remove(result),
-            // Ignore a full disk here: the marker only helps to detect corruption, and zeros only speed up appends.
+            // Ignore a full disk for the marker and for the sync of a zero-filled segment. The marker only helps to
+            // detect corruption, and zero-filling only speeds up appends.
             Background::Marker(marker) if is_full => {
                 self.buffers.keep(block);
                 self.marker.complete(&marker);

@@ -6,7 +6,7 @@ use crate::storage::disk::BlockBuf;
 /// Maximum number of buffers kept for reuse.
 pub const SPARE_BUFFERS_MAX: usize = 8;
 
-/// Longer buffers are not kept.
+/// A buffer that is longer than this is freed instead of being kept for reuse.
 const SPARE_BUFFER_LEN_MAX: usize = MERGE_LEN_MAX * 2;
 
 #[derive(Default)]

@@ -47,13 +47,14 @@ impl LogCore {
         self.controls.0.push_back((last, control));
     }
 
-    /// Whether a truncation or snapshot installation is pending.
+    /// Whether a truncation or a snapshot installation has been requested and has not finished.
     pub(super) fn is_rebuilding(&self) -> bool {
         let waits = |(_, control): &(Zxid, Control)| !matches!(control, Control::SaveEpochs(_));
         self.controls.0.iter().any(waits) || self.snapshots.is_installing()
     }
 
-    /// Runs the first control command. Returns whether more work can start without waiting for a completion.
+    /// Runs the first queued control command. Returns whether more work can start without waiting for disk I/O to
+    /// complete.
     pub(super) fn do_control(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
         if self.sync_log(disk, self.frames.durable.zxid)? {
             return Ok(false);

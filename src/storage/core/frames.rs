@@ -27,7 +27,7 @@ pub(super) struct Frames {
     pub(super) records: u64,
 }
 
-/// The state of the one frame that is written at a time.
+/// The state of the current frame write. Only one frame is written at a time.
 #[derive(Default)]
 pub(super) enum FrameWrite {
     #[default]
@@ -42,7 +42,7 @@ pub(super) struct Append {
     /// Byte offset in the segment.
     pub(super) offset: u64,
     after: Position,
-    /// This is the first frame of its segment, so the write includes the header block.
+    /// Whether this is the first frame of its segment. If so, the write includes the segment's header block.
     opening: bool,
 }
 
@@ -88,7 +88,8 @@ impl Frames {
         }
     }
 
-    /// Merges as many following batches as fit into the first one, which must itself fit into `room`.
+    /// Merges the following batches into the first batch of the queue, as long as the resulting frame fits into `room`
+    /// bytes. The first batch alone must already fit.
     fn merge_into_front(&mut self, room: u64, buffers: &mut SpareBuffers) {
         while let (Some(front), Some(next)) = (self.queue.front(), self.queue.get(1)) {
             let merged = front.records_len() + next.records_len();

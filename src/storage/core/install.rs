@@ -18,8 +18,8 @@ use crate::storage::snapshot::format::{installed_name, snapshot_name, snapshot_z
 use crate::storage::unrepaired::UnrepairedLog;
 
 impl LogCore {
-    /// Starts a new log after the leader's snapshot, and reports the result. The snapshot must be durable under its
-    /// [`installed_name`].
+    /// Starts a new log that continues from the leader's snapshot, and reports the result. The snapshot must already be
+    /// durable under its [`installed_name`].
     ///
     /// `is_foreign` means that the local state belongs to a history unrelated to the leader's. The local state's files
     /// are then kept for the operator, and any files kept from an earlier replacement are removed.
@@ -32,8 +32,8 @@ impl LogCore {
     ) -> Result<(), StorageError> {
         self.close_for_rewrite(disk)?;
         if is_foreign {
-            // Remove the files kept from an earlier replacement first. Only one old state is kept, so a restart after a
-            // power failure would otherwise keep those files and delete the state that is being replaced now.
+            // Only one replaced state is kept, so remove the earlier one first. Otherwise, after a power failure,
+            // recovery would keep the earlier state and delete the one that is being replaced now.
             self.drop_kept(disk)?;
         }
         match replace(disk, zxid, log_id, &self.options)? {
@@ -76,7 +76,7 @@ fn replace(disk: &mut dyn Disk, zxid: Zxid, log_id: u64, options: &Options) -> R
     let void: Vec<_> = disk.list()?.into_iter().filter(|entry| is_void(&entry.name)).collect();
     set_aside(disk, &void, Some(log_id))?;
     remove_if_present(disk, MARKER_NAME)?;
-    // Rename last, because a snapshot of the old log may have had the same name.
+    // Rename only after the old files are set aside, because an old snapshot may have had the same name.
     disk.rename(&installed_name(zxid), &snapshot_name(zxid))?;
     disk.sync_directory()?;
     Ok(Rewritten::To(Box::new(UnrepairedLog::reread(disk, zxid)?)))

@@ -20,7 +20,7 @@ pub const KEPT_BYTES_MAX: u64 = 16 << 30;
 pub struct Options {
     /// Length of a new segment in bytes (`preAllocSize`).
     pub segment_len: u64,
-    /// Longest payload of a record, bytes.
+    /// Maximum length of a record's payload, in bytes.
     pub record_len_max: usize,
     /// Whether a batch is acknowledged only when it would survive a power failure (`forceSync`).
     ///
@@ -30,9 +30,11 @@ pub struct Options {
     /// directory so that it gets the whole state from the others. A killed process loses nothing, whether `force_sync`
     /// is on or off.
     pub force_sync: bool,
-    /// Number of snapshots to keep (`autopurge.snapRetainCount`), along with the log after the oldest one. 0 keeps all.
+    /// The number of snapshots to keep (`autopurge.snapRetainCount`), or 0 to keep all. The log after the oldest kept
+    /// snapshot is kept too.
     pub snapshots_retained: usize,
-    /// How short segments may become if disk space is low. With `None`, all have [`Self::segment_len`].
+    /// How short segments may become if disk space is low. With `None`, every segment has the length
+    /// [`Self::segment_len`].
     pub short_segments: Option<ShortSegments>,
 }
 
@@ -46,8 +48,8 @@ pub struct ShortSegments {
     pub record_len: usize,
 }
 
-/// A new segment takes at most the free space divided by this number, so that space remains for snapshots. The minimum
-/// segment length takes precedence over this limit.
+/// The length of a new segment is at most the free space divided by this number, so that space remains for snapshots.
+/// However, a segment is never shorter than the minimum segment length.
 const FREE_SPACE_PARTS: u64 = 8;
 
 impl Default for Options {
@@ -63,8 +65,8 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Clamps the lengths to consistent values. A segment holds at least two maximum-length records and is at most
-    /// [`SEGMENT_LEN_MAX`] long. Records are therefore limited to [`RECORD_LEN_MAX`].
+    /// Clamps the lengths to consistent values. A segment must hold at least two maximum-length records, and may not
+    /// exceed [`SEGMENT_LEN_MAX`]. Records are therefore limited to [`RECORD_LEN_MAX`].
     #[must_use]
     pub fn checked(mut self) -> Self {
         self.record_len_max = self.record_len_max.min(RECORD_LEN_MAX);
@@ -74,8 +76,8 @@ impl Options {
         self
     }
 
-    /// Lengthens the segments until a batch with one maximum-length record and `bytes` more bytes is guaranteed to fit.
-    /// The guarantee holds however full the current segment is, as long as the log can allocate another segment.
+    /// Increases the segment length until the log is sure to accept a batch that holds one maximum-length record plus
+    /// `bytes` bytes. This holds even if the current segment is full, as long as the log can allocate another segment.
     #[must_use]
     pub fn with_room_besides(mut self, bytes: u64) -> Self {
         self = self.checked();
@@ -84,9 +86,9 @@ impl Options {
         self.checked()
     }
 
-    /// Allows shorter segments if disk space is low. Short segments are sized for records of up to `record_len` bytes,
-    /// and a longer record gets a longer segment. The minimum segment length is chosen so that the log can still accept
-    /// one record of `record_len` bytes plus `besides` more bytes. This holds however full the previous segment is.
+    /// Allows shorter segments when disk space is low. Even with the shortest segments, the log can accept one record
+    /// of `record_len` bytes plus another `besides` bytes, no matter how full the previous segment is. A record that is
+    /// longer than `record_len` gets a longer segment.
     #[must_use]
     pub fn with_short_segments(mut self, record_len: usize, besides: u64) -> Self {
         let record_len = record_len.min(self.record_len_max);
@@ -97,7 +99,7 @@ impl Options {
         self
     }
 
-    /// Length of the shortest segment, bytes.
+    /// The minimum length of a segment, in bytes.
     pub(super) fn segment_len_min(&self) -> u64 {
         self.short_segments.map_or(self.segment_len, |short| short.segment_len_min)
     }
@@ -122,8 +124,8 @@ impl Options {
     /// Maximum bytes wasted at the end of a segment. Space is wasted when the next record does not fit there, and when
     /// a batch is split across two segments and needs a second frame header.
     ///
-    /// With short segments, a record that is longer than the segments are sized for may waste more than this. Later
-    /// batches may then have to wait until one more segment is allocated.
+    /// If `short_segments` is set, this bound assumes that no record exceeds its `record_len`. A longer record may
+    /// waste more. Later batches may then have to wait until one more segment is allocated.
     pub(super) fn waste_max(&self) -> u64 {
         let usual = self.short_segments.map(|short| FrameLayout::of(short.record_len + RECORD_HEADER_LEN).len);
         (usual.unwrap_or_else(|| self.record_frame_len_max()) + 2 * BLOCK_LEN) as u64
@@ -141,7 +143,7 @@ pub enum Command {
     /// must not append until [`Report::Truncated`], and then only records after the truncation point. A snapshot in
     /// progress is canceled without a report. Use [`crate::storage::recovery::reload`] to get the resulting state.
     Truncate {
-        /// The last zxid that may stay.
+        /// Records with a zxid above this one are removed.
         to: Zxid,
     },
     /// Save the epochs. Runs after all earlier appends, so the history is durable before the epoch (ZOOKEEPER-4643).
@@ -170,7 +172,7 @@ pub enum Command {
 pub enum Report {
     /// Everything up to and including this transaction is durable (or, without `force_sync`, written).
     Durable {
-        /// The last such transaction.
+        /// The last durable transaction.
         through: Zxid,
         /// How long the disk took to write the frame whose last record is `through`.
         took: Took,
@@ -179,12 +181,12 @@ pub enum Report {
     /// opened. It may admit a batch as long as this sum stays at or below `admit_through`.
     ///
     /// Normally the limit only grows. It can decrease after [`Report::Truncated`], [`Report::Installed`] and
-    /// [`Report::InstallFailed`], or if a write to preallocated blocks ran out of space. Batches admitted earlier may
-    /// still be appended.
+    /// [`Report::InstallFailed`], or if a write to preallocated blocks ran out of space. Even after a decrease, the
+    /// caller may still append the batches that it has already admitted.
     Room {
         /// The limit on the total cost, in bytes.
         admit_through: u64,
-        /// The device has no space for another segment, so the limit will not grow until space is freed.
+        /// Whether the device lacks space for another segment. If so, the limit will not grow until space is freed.
         full: bool,
     },
     /// A snapshot is complete, checked and durable.
@@ -196,10 +198,10 @@ pub enum Report {
         /// The cause.
         error: StorageError,
     },
-    /// The log is durably truncated, or there was nothing to truncate. Cost and space accounting restart from zero. The
-    /// caller must not append before the next [`Report::Room`].
+    /// The log is durably truncated, or there was nothing to truncate. The total cost of admitted batches and the limit
+    /// on that cost both restart from zero. The caller must not append before the next [`Report::Room`].
     Truncated {
-        /// The last record that is left.
+        /// The last record that remains in the log.
         through: Zxid,
     },
     /// The log cannot be truncated, because the history before that point is not available or the disk is full. The
@@ -207,13 +209,13 @@ pub enum Report {
     TruncateImpossible {
         /// The requested truncation point.
         to: Zxid,
-        /// The cause.
+        /// Why the log cannot be truncated.
         error: StorageError,
     },
     /// A leader's snapshot has replaced the local state, and the old state's files are kept for the operator. Their
     /// names now end with [`super::KEPT_SUFFIX`]. This report precedes [`Report::Installed`].
     Kept {
-        /// The files.
+        /// The names of the kept files.
         files: Vec<String>,
     },
     /// The epochs are durable.
@@ -230,8 +232,8 @@ pub enum Report {
         /// The snapshot's zxid. The log continues after it.
         zxid: Zxid,
     },
-    /// There is no space for the snapshot. The state and the cost accounting are unchanged. The next [`Report::Room`]
-    /// may lower the limit.
+    /// The snapshot was not installed, because there is no space for it. The state and the accounting of log space are
+    /// unchanged. The next [`Report::Room`] may grant less space than the previous one.
     InstallFailed {
         /// The snapshot's zxid.
         zxid: Zxid,
@@ -240,7 +242,7 @@ pub enum Report {
     },
     /// Old files were removed.
     Purged {
-        /// Their names.
+        /// The names of the removed files.
         files: Vec<String>,
     },
     /// Fatal storage error. Nothing is acknowledged after this report.

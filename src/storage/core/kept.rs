@@ -1,7 +1,7 @@
 //! Temporarily keeps the files that a leader's snapshot has replaced, in case an operator needs them.
 //!
 //! The files get the suffix `.replaced`, so that recovery ignores them. To use them, copy them to a separate directory
-//! without the suffix.
+//! and remove the suffix from the copies.
 //!
 //! If snapshots from the leader replace the state several times, only the first replaced state is kept, because the
 //! later states came from the leader. The exception is a snapshot whose history is unrelated to the local one. The
@@ -10,8 +10,8 @@
 //! The kept state is removed after two more snapshots, or when the disk is full. A state that is too large is not kept
 //! at all.
 //!
-//! A power failure during the renaming leaves files with and without the suffix. The next start renames the remaining
-//! files of the same log.
+//! If the power fails while the files are being renamed, only some of them have the suffix. The next startup renames
+//! the remaining files of the same log.
 
 use super::LogCore;
 use crate::ids::Zxid;
@@ -22,23 +22,23 @@ use crate::storage::log::format::{SegmentHeader, segment_sequence};
 use crate::storage::snapshot::SnapshotReader;
 use crate::storage::snapshot::format::snapshot_zxid;
 
-/// The suffix of kept files.
+/// The suffix of the files that are kept after a snapshot has replaced them.
 pub const KEPT_SUFFIX: &str = ".replaced";
 
-/// A state is not kept if the total size of its files exceeds this limit.
+/// The files that a leader's snapshot replaces are not kept if their total size exceeds this limit.
 const KEPT_BYTES_MAX: u64 = 16 << 30;
 
 /// The kept state is removed once this many snapshots have followed the leader's snapshot.
 const LATER_SNAPSHOTS: usize = 2;
 
-/// Whether the file belongs to a kept, replaced state.
+/// Whether the file is a snapshot or a segment that was kept after a leader's snapshot replaced it.
 pub(super) fn is_kept(name: &str) -> bool {
     name.strip_suffix(KEPT_SUFFIX).is_some_and(|name| snapshot_zxid(name).is_some() || segment_sequence(name).is_some())
 }
 
-/// Keeps or removes each of the obsolete files in `void`. A file is kept for the operator by adding the suffix
-/// `.replaced`. All kept files must belong to the same replaced log, so files of any other log are removed. Obsolete
-/// files of the current log, whose id is `own`, are always removed.
+/// Keeps or removes each obsolete file in `void`. Keeping a file means adding the suffix `.replaced`. Only the files of
+/// one replaced log are kept, and all others are removed. `own` is the id of the current log, whose obsolete files are
+/// never kept.
 pub(super) fn set_aside(disk: &mut dyn Disk, void: &[FileEntry], own: Option<u64>) -> Result<(), StorageError> {
     let before = disk.list()?.into_iter().find(|entry| is_kept(&entry.name));
     let mut kept = match &before {
@@ -83,14 +83,15 @@ pub(super) struct Kept {
 }
 
 impl Kept {
-    /// Restores the bookkeeping from the files and snapshots found at startup.
+    /// Rebuilds the `Kept` value at startup, from the kept files and the snapshots that are on disk.
     pub(super) fn found(files: Vec<String>, snapshots: &[Zxid]) -> Self {
         Self { files, later: snapshots.len().saturating_sub(1) }
     }
 }
 
 impl LogCore {
-    /// Counts a new snapshot. Once enough snapshots have followed the leader's, the kept files are purged.
+    /// Counts a new snapshot. The kept files are purged once `LATER_SNAPSHOTS` snapshots have been written since the
+    /// leader's snapshot was installed.
     pub(super) fn count_later_snapshot(&mut self) {
         self.kept.later += 1;
         if self.kept.later >= LATER_SNAPSHOTS {
@@ -98,7 +99,8 @@ impl LogCore {
         }
     }
 
-    /// Removes the kept files immediately, so that another state can be kept instead.
+    /// Immediately removes the files that were kept from a replaced state, so that the files of another state can be
+    /// kept instead.
     pub(super) fn drop_kept(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         for FileEntry { name, .. } in disk.list()?.into_iter().filter(|entry| is_kept(&entry.name)) {
             disk.remove(&name)?;
@@ -107,7 +109,7 @@ impl LogCore {
         disk.sync_directory()
     }
 
-    /// Removes the kept files, because they are no longer needed or the disk is full.
+    /// Removes the `.replaced` files. Called when they are no longer needed or the disk is full.
     pub(super) fn give_up_kept(&mut self) {
         self.purge.choose(&mut self.kept.files);
     }

@@ -8,11 +8,11 @@ use crate::storage::log::marker::{MARKER_LEN, MARKER_NAME, Marker};
 
 pub(super) struct MarkerWriter {
     file: MarkerFile,
-    /// The counter of the next marker.
+    /// The sequence number of the next marker to write.
     counter: u64,
-    /// The zxid in the last marker that this run has written.
+    /// The zxid in the last marker that this `MarkerWriter` has written.
     marked: Zxid,
-    /// If set, a new marker must be written, which records that the log is durable through at least this zxid.
+    /// Set if a new marker must be written. That marker must record that the log is durable at least up to this zxid.
     due: Option<Zxid>,
 }
 
@@ -43,8 +43,8 @@ impl MarkerWriter {
         self.marked = marker.through.zxid;
     }
 
-    /// Opens or creates the file. Returns `None` on a full disk: the marker only helps to detect corruption, so it is
-    /// skipped.
+    /// Opens or creates the marker file. Returns `None` if the disk is full. That is not an error, because the marker
+    /// only helps to detect corruption.
     fn open(&mut self, disk: &mut dyn Disk) -> Result<Option<FileId>, DiskError> {
         let file = match self.file {
             MarkerFile::Open(file) => file,

@@ -12,12 +12,12 @@
 //!
 //! At most one background operation runs concurrently with the frame: preallocating or zero-filling a segment, writing
 //! part of a snapshot, a purge step or a marker write. Long work is split into short *slices*. Under load only one
-//! slice runs per frame, so an append never waits for more than one.
+//! slice runs per frame, so an append never waits for more than one slice.
 //!
 //! Disk space is reserved in advance. Each batch has a *cost*, an upper bound for its size on disk. [`Report::Room`]
-//! gives the total cost up to which the caller may admit batches, and the blocks for them are already allocated. So a
-//! full disk is detected before a transaction is accepted. If the next segment cannot be allocated, the report says so,
-//! and every tick retries.
+//! gives the total cost up to which the caller may admit batches. The disk blocks for that amount are already
+//! allocated, so a full disk is detected before a transaction is accepted. If the next segment cannot be allocated, the
+//! report says so, and the log core tries again at every tick.
 //!
 //! A write or sync of the log that fails is fatal, except for a write that only ran out of space, which is retried.
 //! After a fatal error, [`Report::Failed`] is the last report, and nothing more is acknowledged. Data in flight may or
@@ -159,25 +159,27 @@ impl LogCore {
         self.activity.set_time(now);
     }
 
-    /// The remaining pause before background work continues. `None` if there is no such work or the caller supplies no
-    /// time. Call it when no I/O is in flight.
+    /// How much longer background work (a snapshot or a purge) pauses before it continues. `None` if there is no such
+    /// work, or if the caller has not supplied the current time with `tell_time`. Call this only when no I/O is in
+    /// flight.
     pub fn rest(&self) -> Option<Duration> {
         let now = self.activity.now()?;
         match self.snapshots.job() {
             Some(job) => Some(self.rest_of_snapshot(job, now)),
-            // The purge does not pause on a full disk, because writes wait for it to free space.
+            // Writes on a full disk wait for the purge to free space, so the purge must not pause.
             None if self.room.is_full() => None,
             None => self.is_purging().then(|| self.purge.rest(now)),
         }
     }
 
-    /// When the oldest operation in flight was submitted, on the clock of [`Self::tell_time`].
+    /// When the oldest operation in flight was submitted. The time is one that the caller passed to
+    /// [`Self::tell_time`].
     pub fn working_since(&self) -> Option<Instant> {
         let append = self.activity.appended_at().filter(|_| self.is_appending());
         append.into_iter().chain(self.background.busy_since()).min()
     }
 
-    /// Whether the disk has yet to complete an operation.
+    /// Whether any disk operation is still in progress.
     pub const fn has_io_in_flight(&self) -> bool {
         self.is_appending() || !self.background.is_free()
     }
@@ -280,7 +282,7 @@ impl LogCore {
         }
     }
 
-    /// Takes the oldest pending report.
+    /// Removes and returns the oldest queued report.
     pub fn poll_report(&mut self) -> Option<Report> {
         self.reports.pop_front()
     }

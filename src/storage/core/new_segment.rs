@@ -60,7 +60,8 @@ pub(super) fn begin_segment(
     let needed = (SEGMENT_HEADER_LEN + frame.len()) as u64;
     let mut len = options.segment_len_within(disk.free_bytes()).max(needed);
     let file = match disk.create(NEW_NAME, len) {
-        // Fall back to a minimal segment. The log continues in the next one once there is space.
+        // Fall back to a segment that holds only this frame. The log continues in the next segment once the disk has
+        // space.
         Err(DiskError::Full { .. }) => {
             len = needed;
             disk.create(NEW_NAME, len)?

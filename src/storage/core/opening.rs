@@ -25,8 +25,8 @@ use crate::storage::log::{LogTail, Position, segment_name};
 use crate::storage::unrepaired::UnrepairedLog;
 
 impl LogCore {
-    /// Takes over a directory after a successful recovery that returned `log`. `log_id` is used only for a new log,
-    /// and must then be random.
+    /// Opens the log for writing. `log` is the result of a successful recovery of this directory. `log_id` is used only
+    /// if a new log is created, and must be random in that case.
     ///
     /// On return, all recovered data is durable and may be served. Incomplete files of the previous run are removed.
     ///

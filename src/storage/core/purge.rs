@@ -30,10 +30,10 @@ use crate::time::Instant;
 const PIECE_LEN: u64 = 1 << 20;
 /// Maximum bytes freed per step.
 const PIECE_LEN_MAX: u64 = 8 << 20;
-/// The pause between two steps. Each step costs the device about six operations.
+/// The pause after freeing one piece of a file. Freeing a piece costs the device about six operations.
 const REST: Duration = Duration::from_millis(40);
-/// The shorter pause for a purge that lags behind. It applies if more new data was written since the last step than one
-/// step normally frees.
+/// The shorter pause between steps while purging lags behind the writes. It applies if more data was written since the
+/// last step than one step normally frees.
 const REST_BEHIND: Duration = Duration::from_millis(10);
 
 const SUFFIX: &str = ".purged";
@@ -45,7 +45,7 @@ pub(super) fn is_purged(name: &str) -> bool {
     name.strip_suffix(SUFFIX).is_some_and(is_ours)
 }
 
-/// The files being purged, by stage.
+/// The state of a purge. Its files move from one list to the next as their removal progresses.
 #[derive(Default)]
 pub(super) struct Purge {
     /// The log after this zxid is still needed by another server.
@@ -58,13 +58,13 @@ pub(super) struct Purge {
     leftovers: Vec<String>,
     /// Files that were renamed, but whose new names are not durable yet.
     renamed: Vec<String>,
-    /// Files whose new names are durable. Their blocks are freed next.
+    /// Files that were renamed for deletion, and whose new names are durable. The next step frees their blocks.
     dying: VecDeque<String>,
     /// The first file of `dying` and its remaining length.
     freeing: Option<(FileId, u64)>,
-    /// A piece was freed and needs a sync.
+    /// Whether blocks of a file were freed and the change still needs a sync.
     needs_sync: bool,
-    /// When the current pause started.
+    /// When the purge started its current pause.
     rests_since: Option<Instant>,
     /// How far the purge lags behind new writes: the bytes written to the log and to snapshots during the purge, minus
     /// the bytes that the purge has freed.
@@ -72,7 +72,7 @@ pub(super) struct Purge {
 }
 
 impl Purge {
-    /// The initial state, with the leftovers found at startup.
+    /// Creates the initial state. `leftovers` are the unusable files that were found at startup.
     pub(super) fn with_leftovers(leftovers: Vec<String>) -> Self {
         Self { leftovers, ..Self::default() }
     }
@@ -91,7 +91,7 @@ impl Purge {
         self.written = if self.dying.is_empty() { 0 } else { self.written + len as u64 };
     }
 
-    /// The remaining pause.
+    /// The time left until the current pause ends.
     pub(super) fn rest(&self, now: Instant) -> Duration {
         let rest = if self.written > PIECE_LEN { REST_BEHIND } else { REST };
         self.rests_since.map_or(rest, |since| rest.saturating_sub(now.since(since)))
@@ -129,7 +129,7 @@ impl LogCore {
         let oldest = self.snapshots.on_disk[0];
         let kept_after = self.purge.kept_after.unwrap_or(Zxid::MAX);
         let kept_max = (KEPT_BYTES_MAX / self.options.segment_len) as usize;
-        // A segment is unneeded if the oldest snapshot covers every record before the following segment.
+        // A segment is unneeded if the oldest snapshot covers all records up to the start of the next segment.
         let unneeded = self.segments.in_use.iter().skip(1).take_while(|(_, base)| *base <= oldest).count();
         for left in (0..unneeded).rev() {
             let [(sequence, _), (_, base), ..] = self.segments.in_use[..] else { break };
@@ -202,7 +202,7 @@ impl LogCore {
         Ok(true)
     }
 
-    /// Called when the renames are durable.
+    /// Continues the purge once the renames of the obsolete files are durable.
     pub(super) fn complete_purge_names(&mut self) {
         let files = std::mem::take(&mut self.purge.renamed);
         self.purge.dying.extend(files.iter().map(|name| format!("{name}{SUFFIX}")));

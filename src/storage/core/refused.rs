@@ -1,8 +1,9 @@
 //! Retries a frame whose write failed for lack of space although its blocks are preallocated.
 //!
-//! A copy-on-write file system (btrfs) needs free space to overwrite blocks, and may have none. The frame then stays
-//! first in the queue, and the same write is retried until it succeeds. A failed write has the same possible results as
-//! a power failure: nothing, the whole frame, or a torn write. All are safe, because the frame was not acknowledged.
+//! A copy-on-write file system (btrfs) needs free space to overwrite blocks, and may have none. If a write fails for
+//! that reason, its frame stays first in the queue, and the write is retried until it succeeds. Like a power failure, a
+//! failed write can leave nothing, the whole frame, or a torn write on the disk. All three are safe, because the frame
+//! was not acknowledged.
 //!
 //! To free space for the records that are already admitted, the core first removes the preallocated next segment. From
 //! then on, the core admits new records only while a next segment exists, so that it can free space in the same way
@@ -24,7 +25,8 @@ impl LogCore {
     pub(super) fn refuse_append(&mut self, append: Append, block: BlockBuf) {
         self.frames.write = FrameWrite::Refused(append, block);
         self.room.record_refused_write();
-        // A failed preallocation normally purges these files, but preallocation is suspended while the frame waits.
+        // Normally, a failed preallocation triggers this purge. But no preallocation runs while the frame waits for
+        // space.
         self.give_up_kept();
         self.purge_kept();
     }
@@ -34,7 +36,8 @@ impl LogCore {
         self.frames.is_refused() && self.background.is_free()
     }
 
-    /// Retries the refused frame if space may be available. Returns whether it was submitted.
+    /// Retries the frame whose write failed for lack of space, if space may now be available. Returns whether the frame
+    /// was submitted.
     pub(super) fn append_again(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         if !self.give_back_next(disk)? && !self.room.take_retry() {
             return Ok(false);

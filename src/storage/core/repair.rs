@@ -22,9 +22,10 @@ pub(super) struct RepairedLog {
     pub(super) tail: LogTail,
     /// Zxids of the valid snapshots, ascending.
     pub(super) snapshots: Vec<Zxid>,
-    /// The files of a state that a leader's snapshot replaced, kept for the operator.
+    /// Files from before a leader's snapshot replaced this server's state. They are kept for the operator.
     pub(super) kept: Vec<String>,
-    /// Corrupted snapshots and unreachable segments, for the next purge.
+    /// Files that the next purge removes: corrupted snapshots, and old segments that a gap separates from the rest of
+    /// the log.
     pub(super) leftovers: Vec<String>,
     pub(super) has_marker: bool,
 }
@@ -36,7 +37,8 @@ pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog, options: &Options
     disk.sync_directory()?;
     if log.repairs.behind_snapshot.is_some() {
         if let Some(epochs) = log.unsaved_epochs {
-            // Save the `in_doubt` flag (lost writes) first. After the repair, a restart can no longer detect the loss.
+            // First save the `in_doubt` flag, which records that writes may be lost. After the repair, a restart could
+            // no longer detect the loss.
             epochs::save(disk, epochs.into())?;
         }
         let log = begin_after_snapshot(disk, log, options)?;
@@ -44,7 +46,7 @@ pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog, options: &Options
     }
     let mut repaired = clean_up_files(disk, log)?;
     if let Some(zxid) = log.snapshots.installed {
-        // Rename last, because an obsolete snapshot of the old log may have had the same name.
+        // Rename after the cleanup, because an obsolete snapshot of the old log may have had the new name.
         disk.rename(&installed_name(zxid), &snapshot_name(zxid))?;
         repaired.snapshots.push(zxid);
     }
@@ -85,11 +87,12 @@ fn clean_up_files(disk: &mut dyn Disk, log: &UnrepairedLog) -> Result<RepairedLo
         } else if log.is_obsolete(&entry.name) {
             void.push(entry);
         } else if let Some(zxid) = damaged {
-            // Rename the corrupted snapshot, so that it never counts toward `snapRetainCount`. Under its old name, a
-            // later start that does not read the file would count it as valid.
+            // Rename the corrupted snapshot, so that it never counts toward `snapRetainCount`. If it kept its name, a
+            // later startup that does not read the file would count it as valid.
             match disk.rename(&entry.name, &damaged_name(zxid)) {
                 Ok(()) => leftovers.push(damaged_name(zxid)),
-                // The disk is too full even for a rename. Keep the name; a later start may miss the corruption.
+                // The disk is too full even for a rename. Keep the old name, although a later start may then count this
+                // snapshot as valid.
                 Err(DiskError::Full { .. }) => {}
                 Err(error) => return Err(error.into()),
             }

@@ -10,20 +10,21 @@ use crate::storage::log::format::SEGMENT_HEADER_LEN;
 pub(super) struct Room {
     /// Total cost of the batches submitted to the log.
     consumed: u64,
-    /// The device has no space for another segment, or for a frame whose write has failed and waits for a retry.
+    /// Whether the device is out of space: either a segment could not be allocated, or a frame could not be written and
+    /// waits for a retry.
     is_full: bool,
     /// Whether allocating a segment is worth trying. A failed allocation clears this flag, and a tick or a purge step
     /// sets it again.
     may_retry: bool,
-    /// A write to preallocated blocks has failed for lack of space. This shows that the file system copies on write, so
-    /// preallocation does not guarantee space.
+    /// Whether a write to preallocated blocks has failed for lack of space. Such a failure shows that the file system
+    /// copies on write, so preallocation does not guarantee space.
     copies_on_write: bool,
     reported: Reported,
-    /// The caller gets a report even if nothing has changed.
+    /// Whether the caller must get a report about disk space even if nothing has changed.
     is_report_due: bool,
 }
 
-/// The contents of the last report.
+/// The contents of the last `Report::Room`.
 #[derive(Clone, Copy, Default)]
 struct Reported {
     admit_through: u64,
@@ -88,13 +89,13 @@ impl Room {
         self.record_failed_allocation();
     }
 
-    /// Continues the accounting of the previous core on this directory.
+    /// Takes over the disk space accounting from `old` when the log core reopens its directory.
     pub(super) fn continue_from(&mut self, old: &Self) {
         self.consumed = old.consumed;
         self.reported = Reported::default();
     }
 
-    /// Restarts the cost and space accounting from zero. The caller resets its own total when it receives
+    /// Resets the total of consumed log space to zero. The caller keeps its own total, and resets it when it receives
     /// `Report::Truncated` or `Report::Installed`. The two totals stay consistent, because the caller appends nothing
     /// while it waits for that report.
     pub(super) fn reset(&mut self) {
@@ -108,7 +109,7 @@ impl Room {
     fn take_report(&mut self, available: u64, options: &Options) -> Option<Report> {
         let admit_through = self.consumed + available;
         let told = self.reported.admit_through;
-        // With short segments, even a small increase can unblock waiting writes.
+        // When space is scarce, report even a small increase, because it can unblock waiting writes.
         let is_scarce = options.short_segments.is_some_and(|short| told < self.consumed + short.segment_len_min);
         let has_grown = admit_through >= told + options.segment_len / 16 || is_scarce && admit_through > told;
         let is_due = mem::take(&mut self.is_report_due);

@@ -1,7 +1,7 @@
 //! Prepares segments in advance, so that appends change no file metadata, and closes full ones.
 //!
-//! A segment is usable once its blocks are allocated and its name is durable. Appends do not wait for
-//! [`super::zeroing`].
+//! A segment is usable once its blocks are allocated and its name is durable. Appends do not wait until the segment is
+//! filled with zeros ([`super::zeroing`]).
 //!
 //! New segments are shorter if disk space is low
 //! ([`Options::with_short_segments`](super::Options::with_short_segments)). The log then grows in smaller steps, and a
@@ -19,7 +19,7 @@ use crate::storage::log::format::{FrameLayout, Position, SEGMENT_HEADER_LEN, seg
 /// The minimum length of a log's first segment on a nearly full disk.
 const FIRST_SEGMENT_LEN_MIN: u64 = 256 << 10;
 
-/// The minimum segment length that fits the longest record of this batch.
+/// The minimum length of a segment that can hold the longest record of this batch.
 fn segment_len_for(batch: &Batch) -> u64 {
     (SEGMENT_HEADER_LEN + FrameLayout::of(batch.record_len_max()).len) as u64
 }
@@ -31,7 +31,8 @@ pub(super) struct Segments {
     pub(super) next: Next,
     /// Full segments. They are synced if necessary, and closed once they have no I/O in flight.
     retired: Vec<Retired>,
-    /// Segments in use, oldest first, with the zxid before their first record.
+    /// The segments in use, oldest first. Each entry holds the segment's sequence number and the zxid before its first
+    /// record.
     pub(super) in_use: Vec<(u64, Zxid)>,
 }
 
@@ -40,7 +41,8 @@ impl Segments {
         Self { current, next, retired: Vec::new(), in_use }
     }
 
-    /// The current or the ready next segment, if it has this sequence number.
+    /// Returns the segment with this sequence number. Only the current segment and, if it is ready, the next one are
+    /// searched.
     pub(super) fn find_mut(&mut self, sequence: u64) -> Option<&mut OpenSegment> {
         let next = match &mut self.next {
             Next::Ready(next) => Some(next),
@@ -63,11 +65,12 @@ pub(super) struct OpenSegment {
     pub(super) file: FileId,
     pub(super) sequence: u64,
     pub(super) len: u64,
-    /// Zeros were written up to this offset. Equals `len` when no more zeros are needed.
+    /// Whether zero-filling is finished: either the zeros were synced, or this segment needs none.
     pub(super) zeroed: u64,
-    /// Zero-filling needs no more work: the zeros were synced, or this segment gets no zeros.
+    /// Whether zero-filling is finished. It is finished if the zeros were synced, or if this segment is not to be
+    /// zero-filled.
     pub(super) settled: bool,
-    /// The segment header is durable.
+    /// Whether the segment header is durable.
     pub(super) opened: bool,
 }
 
@@ -78,7 +81,7 @@ impl OpenSegment {
         Self { file, sequence, len, zeroed: len, settled: true, opened }
     }
 
-    /// Whether unused blocks may have been zero-filled.
+    /// Whether this segment's unused blocks may have been filled with zeros.
     pub(super) fn may_have_zeros(&self) -> bool {
         self.zeroed > 0
     }
@@ -88,7 +91,7 @@ impl OpenSegment {
 #[derive(Clone, Copy)]
 struct Retired {
     file: FileId,
-    /// The whole segment is durable.
+    /// Whether the whole segment is durable.
     synced: bool,
 }
 
@@ -98,9 +101,9 @@ pub(super) enum Next {
     Absent,
     /// The file's blocks are allocated, and its sync is in flight.
     Syncing(OpenSegment),
-    /// The file is synced, but the directory is not synced yet.
+    /// The segment is ready for writing.
     Synced(OpenSegment),
-    /// May be used.
+    /// The segment is ready for use.
     Ready(OpenSegment),
 }
 
@@ -112,7 +115,7 @@ impl Next {
         }
     }
 
-    /// Takes the segment in any state.
+    /// Removes and returns the next segment, even if it is not synced yet.
     pub(super) fn take(&mut self) -> Option<OpenSegment> {
         match mem::replace(self, Self::Absent) {
             Self::Syncing(segment) | Self::Synced(segment) | Self::Ready(segment) => Some(segment),
@@ -201,8 +204,8 @@ impl LogCore {
         let name = segment_name(sequence);
         let needed = self.frames.queue.front().map_or(0, segment_len_for);
         let mut len = self.options.segment_len_within(disk.free_bytes()).max(needed);
-        // The first segment may be shorter than the usual minimum. Without a segment no session could start, so no
-        // client could even read.
+        // If space is low, the first segment may be shorter than the usual minimum. Starting a session needs a log
+        // write, so without any segment clients could not even read.
         let first = if self.segments.current.is_none() { FIRST_SEGMENT_LEN_MIN } else { u64::MAX };
         let least = self.options.segment_len_min().min(first);
         loop {
@@ -232,7 +235,8 @@ impl LogCore {
     }
 
     pub(super) fn complete_reserve(&mut self) {
-        // This function has no access to the disk, so the next step syncs the directory.
+        // The directory must still be synced. The log core does that in its next step, because this function has no
+        // access to the disk.
         self.segments.next = match mem::replace(&mut self.segments.next, Next::Absent) {
             Next::Syncing(segment) => Next::Synced(segment),
             other => other,

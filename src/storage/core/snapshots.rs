@@ -22,21 +22,21 @@ use crate::storage::snapshot::format::{SnapshotInfo, SnapshotWriter, installed_n
 use crate::storage::snapshot::{SNAPSHOT_SLICE_LEN, SnapshotDone, SnapshotReader, SnapshotSource};
 use crate::time::Instant;
 
-/// Bytes written between syncs. This keeps the final sync short if writes are cached.
+/// The number of bytes written between two syncs. These intermediate syncs keep the final sync short if writes are
+/// cached.
 const SYNC_EVERY: u64 = 8 << 20;
 
-/// The slice length in bytes when a snapshot from the leader is installed. It can be large, because no appends wait for
-/// a slice then. It is still small enough for recovery to read each slice in one piece.
+/// The slice length in bytes for a snapshot from the leader. These slices can be large, because no log appends wait for
+/// them during the installation. They are still small enough for recovery to read each slice in one piece.
 const INSTALL_SLICE_LEN: usize = 240 << 10;
 
 /// The pause between snapshot slices while clients write. Slices delay clients, because a log sync also waits for
 /// snapshot data in the device cache, and every operation slows other users of the device. In a measurement, a running
 /// snapshot raised the clients' p99 latency by 16 % with a pause of 1 ms, and by 4 % with this pause.
 const REST: Duration = Duration::from_millis(4);
-/// Limits how much the log may grow during a snapshot before the snapshot stops pausing between slices. The allowed
-/// growth is this factor times the snapshot bytes written so far, plus [`LEEWAY`]. It never exceeds
-/// [`LOG_GROWTH_BYTES_MAX`]. The limit exists because the new part of the log uses disk space and must be replayed at
-/// the next start.
+/// A snapshot stops pausing between slices once the log has grown too much during the snapshot. The allowed growth is
+/// this factor times the snapshot bytes written so far, plus [`LEEWAY`], but at most [`LOG_GROWTH_BYTES_MAX`]. Growth
+/// is limited because the new part of the log uses disk space and must be replayed at the next start.
 const LOG_GROWTH_MAX: u64 = 4;
 const LEEWAY: u64 = 1 << 20;
 const LOG_GROWTH_BYTES_MAX: u64 = 256 << 20;
@@ -58,7 +58,7 @@ pub(super) struct Snapshots {
     /// A requested snapshot whose file is not created yet.
     waiting: Option<Box<dyn SnapshotSource>>,
     job: Option<SnapshotJob>,
-    /// Bytes that the snapshot must advance before the next frame may be written.
+    /// While appends are throttled: how many bytes the snapshot must advance before the next log frame may be written.
     owed: u64,
 }
 
@@ -94,12 +94,13 @@ impl Snapshots {
 
 /// The snapshot in progress.
 pub(super) struct SnapshotJob {
-    /// Dropped as soon as all records are written, because it keeps a version of the tree in memory.
+    /// Supplies the snapshot's records. It is dropped as soon as all records are written, because it keeps a version of
+    /// the tree in memory.
     source: Option<Box<dyn SnapshotSource>>,
     is_of_another_history: bool,
-    /// The name under which it is written.
+    /// The name of the file that is being written.
     name: String,
-    /// If the snapshot replaces the whole state: the id of the new log that follows it.
+    /// The id of the new log that starts after this snapshot. Set only if the snapshot replaces the whole state.
     install: Option<u64>,
     info: SnapshotInfo,
     file: FileId,
@@ -111,9 +112,10 @@ pub(super) struct SnapshotJob {
     /// The buffer of the last slice.
     block: Option<BlockBuf>,
     failure: Option<DiskError>,
-    /// When the last I/O was submitted.
+    /// When the last I/O for this snapshot was submitted.
     slice_at: Option<Instant>,
-    /// The log's total cost and record count when the snapshot started.
+    /// `log_before` is the log space consumed before the snapshot started, in bytes. `records_before` is the log's
+    /// record count at that time.
     log_before: u64,
     records_before: u64,
 }
@@ -145,16 +147,17 @@ enum SnapshotStep {
     Header,
     /// Records are being written.
     Records,
-    /// The footer is written; the last sync is due.
+    /// The footer has been written, and the file needs its final sync.
     Sync,
     /// The snapshot file is being read back and verified.
     Check(Box<SnapshotReader>),
-    /// Verified. Waits until the log is durable up to the snapshot's zxid.
+    /// The file is verified. The snapshot now waits until the log is durable up to the snapshot's zxid.
     Publish,
 }
 
 impl LogCore {
-    /// Runs the next slice of snapshot work. Returns whether more work can start without waiting for a completion.
+    /// Runs the next slice of snapshot work. Returns whether more work can start without waiting for disk I/O to
+    /// complete.
     pub(super) fn do_snapshot(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
         if let Some(source) = self.snapshots.waiting.take() {
             self.begin_snapshot(disk, source, None)?;
@@ -199,7 +202,7 @@ impl LogCore {
         }
     }
 
-    /// The remaining pause before the next slice. There is no pause:
+    /// Returns the remaining pause before the next slice of the snapshot is written. There is no pause:
     /// - during an installation, because the whole server waits for it;
     /// - on a full disk, because writes wait for the purge that follows the snapshot;
     /// - if the log grows much faster than the snapshot, because the next start would have more log to replay.
@@ -215,13 +218,15 @@ impl LogCore {
         }
     }
 
-    /// Accounts for a submitted frame. If the log grows too fast, the next frame waits for the snapshot.
+    /// Call this after a log frame is submitted. If the log has grown too much since the running snapshot began, the
+    /// next frame must wait until the snapshot makes progress.
     pub(super) fn lead_snapshot(&mut self, frame_len: usize) {
         let is_far_ahead = self.snapshots.job.as_ref().is_some_and(|job| {
             let (bytes, records) = (self.room.consumed() - job.log_before, self.frames.records - job.records_before);
             !job.is_install() && (bytes > LOG_GROWTH_BYTES_MAX || records > LOG_GROWTH_RECORDS_MAX)
         });
-        // Do not throttle if many batches are queued: a leader may drop a follower that lags so far.
+        // Do not throttle appends if many batches are queued, because a leader may disconnect a follower that lags too
+        // far behind.
         let has_to_hurry = || self.frames.queue.iter().map(|batch| batch.frame_len()).sum::<usize>() > QUEUED_MAX;
         self.snapshots.owed = if is_far_ahead && !has_to_hurry() { frame_len as u64 * SNAPSHOT_SHARE } else { 0 };
     }
@@ -339,7 +344,7 @@ impl LogCore {
         }
     }
 
-    /// Passes the data that was read back to the verifier.
+    /// Handles a completed read of the snapshot file, and passes the data to the verifier.
     pub(super) fn complete_snapshot_read(&mut self, block: Option<BlockBuf>, result: Result<(), DiskError>) {
         let (Some(job), Some(block)) = (&mut self.snapshots.job, block) else { return };
         match (result, &mut job.step) {
@@ -398,7 +403,8 @@ impl LogCore {
         Ok(())
     }
 
-    /// Cancels any snapshot without a report, because the core is closing or the copied state is being discarded.
+    /// Cancels any waiting or running snapshot without a report. Called when the core is closing, or when the state
+    /// that the snapshot holds is being discarded.
     pub(super) fn give_up_snapshot(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         self.snapshots.waiting = None;
         if let Some(job) = self.snapshots.job.take() {
@@ -418,7 +424,7 @@ impl LogCore {
 enum Work {
     /// An operation is in flight, or the snapshot must wait for other work.
     UnderWay,
-    /// The next slice can follow at once.
+    /// The next slice of work can start immediately.
     Again,
     /// The snapshot can be published.
     Done,

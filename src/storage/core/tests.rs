@@ -148,7 +148,8 @@ impl Rig {
         self.reports.iter().rev().find(told).expect("the core sent a report")
     }
 
-    /// Truncates, and continues with zxids of the next epoch, as a new leader would.
+    /// Truncates the log to zxid `to` and returns the report. Later appends do not reuse the removed zxids, just as a
+    /// new leader would not.
     fn truncate(&mut self, to: i64) -> Report {
         self.core.handle(Command::Truncate { to: Zxid(to) });
         self.settle();
@@ -397,7 +398,7 @@ fn snapshots_are_complete_and_old_files_are_purged_after_them() {
     assert!(tail_of(&rig.disk, Zxid::ZERO).is_err());
 }
 
-/// A segment is removed exactly when the next one begins at or before the oldest retained snapshot.
+/// A segment is removed if and only if the next segment begins at or before the zxid of the oldest retained snapshot.
 #[test]
 fn the_log_reaches_back_to_the_oldest_snapshot_and_no_segment_further() {
     let mut whole = Rig::new(Options { snapshots_retained: 0, ..options() });
@@ -453,9 +454,10 @@ fn renames_of_a_snapshot_installation_are_durable_before_any_file_is_removed() {
                 break;
             }
             failed += 1;
-            // Simulate a restart that sees the unsynced files, and cut the power while the core opens them.
+            // Simulate a restart that sees the unsynced files, and cut the power while the log core opens them.
             let mut log = unrepaired(&rig.disk, installed);
-            // `unrepaired` does not check snapshots, so add the pending rename that recovery would report.
+            // `unrepaired` does not check snapshots. So record here, as recovery would, that the installed snapshot
+            // still has to be renamed.
             let is_half_named = log.tail.log_id == Some(5) && rig.disk.files().contains_key(&installed_name(installed));
             log.snapshots.installed = is_half_named.then_some(installed);
             rig.disk.cut_power_after(rig.disk.operations() + operations);
@@ -504,7 +506,8 @@ fn the_log_can_be_truncated_at_any_record_and_appended_to_afterward() {
         assert_eq!(rig.durable(), (1 << 32) + 3);
         let expected: Vec<i64> = (1..=to).chain((1 << 32) + 1..=(1 << 32) + 3).collect();
         assert_eq!(rig.records(Zxid::ZERO), expected);
-        // Truncate again: first within the records appended since, then before them.
+        // Truncate twice more: first within the records appended after the previous truncation, then before those
+        // records.
         let disk = rig.disk.crash_image(to as u64);
         let mut again = Rig::over(disk, options());
         assert_eq!(again.truncate((1 << 32) + 2), Report::Truncated { through: Zxid((1 << 32) + 2) });
@@ -570,8 +573,8 @@ fn a_truncation_removes_newer_snapshots_and_is_refused_if_the_state_cannot_be_re
     rig.check(25);
 }
 
-/// Directory changes become durable in any order. After a power failure during a truncation, the log is either whole or
-/// truncated.
+/// Directory changes can become durable in any order. Even so, a power failure during a truncation must leave the log
+/// either intact or fully truncated.
 #[test]
 fn a_power_failure_during_a_truncation_leaves_the_log_intact_or_truncated() {
     let (to, last) = (40, 300);
@@ -625,7 +628,7 @@ fn a_truncation_on_a_full_disk_is_refused_and_leaves_the_log_whole() {
     rig.disk.set_capacity(Some(rig.disk.used()));
     assert_eq!(rig.truncate(20), Report::Truncated { through: Zxid(20) }, "the spare segment frees enough space");
     rig.check(20);
-    // A truncation needs only two free blocks. The log continues when there is space again.
+    // A truncation succeeds with only a few free blocks. Appends resume once the disk has space again.
     let mut rig = Rig::over(rig.disk.restart(), options());
     rig.disk.set_capacity(Some(rig.disk.used() + (32 << 10)));
     assert_eq!(rig.truncate(10), Report::Truncated { through: Zxid(10) });

@@ -34,7 +34,8 @@ impl LogCore {
                     }
                     Rewritten::NoRoom(error) => {
                         self.reopen_unchanged(disk)?;
-                        // The attempt removed the preallocated segment, so first report that less space is left.
+                        // The failed truncation removed the preallocated segment, so first report that the log has less
+                        // space left.
                         self.report_room();
                         self.reports.push_back(Report::TruncateImpossible { to, error: error.into() });
                     }
@@ -126,7 +127,7 @@ fn missing_before(disk: &mut dyn Disk, index: &LogIndex, to: Zxid) -> Result<Opt
     let mut older: Vec<Zxid> = disk.list()?.iter().filter_map(|entry| snapshot_zxid(&entry.name)).collect();
     older.retain(|zxid| (reach..=to).contains(zxid));
     older.sort_unstable();
-    // Newest first, as in recovery.
+    // Try the newest snapshot first, as recovery does.
     for zxid in older.into_iter().rev() {
         match check_snapshot(disk, zxid) {
             Ok(()) => return Ok(None),
@@ -161,7 +162,7 @@ fn check_snapshot(disk: &mut dyn Disk, zxid: Zxid) -> Result<(), StorageError> {
 
 /// The part of the log that survives a truncation.
 struct Surviving {
-    /// The frame boundary at which the log ends in the old segments.
+    /// The last frame boundary of the old segments that survives the truncation.
     link: Position,
     /// The surviving records after `link`, if the truncation point is inside a frame.
     records: Option<BatchBuilder>,

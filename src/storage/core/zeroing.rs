@@ -3,13 +3,13 @@
 //! Appends do not wait for zero-filling to finish. Zeros are written in slices ahead of the log's end, never over a
 //! frame that is written or in flight.
 //!
-//! Zero-filling saves about 100 µs per frame of any size (see the `fio-profiles` benchmark). But every byte is then
-//! written twice, which costs 500 µs per MiB. So when frames are long, zero-filling stops until the log is idle again
-//! ([`ZEROS_PAY_BELOW`]).
+//! Zero-filling saves about 100 µs per frame, whatever the frame's size (see the `fio-profiles` benchmark). But it
+//! writes every byte twice, which costs 500 µs per MiB. For long frames, the cost exceeds the saving
+//! ([`ZEROS_PAY_BELOW`]). Zero-filling then stops until the log is idle again.
 //!
-//! While clients write, the next segment is zero-filled at a rate proportional to the appends ([`ZEROS_AHEAD`]). In a
-//! measurement at full speed, zero-filling saturated the device for a third of a second, and a log sync took up to 24
-//! ms.
+//! While clients write, the next segment is zero-filled at a rate proportional to the appends ([`ZEROS_AHEAD`]).
+//! Zero-filling at full speed would delay them. In a measurement, it saturated the device for a third of a second, and
+//! a log sync took up to 24 ms.
 
 use super::LogCore;
 use super::background::Background;
@@ -32,9 +32,9 @@ const ZEROS_AHEAD: u64 = 2;
 const ZEROS_PAY_BELOW: usize = 256 << 10;
 
 pub(super) struct Zeroing {
-    /// Frames are short enough that zero-filling ahead of them pays off.
+    /// Whether the latest frame was short enough for zero-filling to save time.
     pays_off: bool,
-    /// The zeros of the last slice, kept for the next one.
+    /// The buffer of zeros from the last write, kept for reuse by the next write.
     buffer: Option<BlockBuf>,
 }
 

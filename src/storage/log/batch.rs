@@ -1,4 +1,5 @@
-//! Log write buffers: the replica fills them, and the log core seals them and writes them without copying.
+//! Buffers for log writes. The replica fills them. The log core adds checksums and a frame header, and writes the
+//! buffers without copying.
 //!
 //! The replica pushes records into a [`BatchBuilder`], which stores them at their final offset in the frame. That is
 //! the only copy on the way to the disk, unless queued batches are merged.
@@ -38,7 +39,7 @@ struct Prepared {
     chain_before: u32,
     /// The chained CRC of the last record before offset `end`.
     chain: u32,
-    /// The records before this offset have their CRCs. 0 if no record has one yet.
+    /// CRCs have been computed for the records before this offset. It is 0 if none has been computed yet.
     end: usize,
     /// CRCs of the complete sectors between the first record and `end`.
     sectors: Vec<u32>,
@@ -196,8 +197,8 @@ impl Batch {
     }
 }
 
-/// Builds a frame without records, which marks that the log continues from `before`. Returns its bytes and the position
-/// after it.
+/// Builds a frame without records. Such a frame marks that the log continues from the position `before`. Returns the
+/// frame's bytes and the log position after the frame.
 pub(crate) fn base_frame(log_id: u64, before: Position) -> (BlockBuf, Position) {
     let layout = FrameLayout::of(0);
     let mut block = BlockBuf::zeroed(layout.len);
@@ -221,7 +222,7 @@ pub(crate) fn base_frame(log_id: u64, before: Position) -> (BlockBuf, Position) 
     (block, Position { offset: before.offset + layout.len as u64, ..before })
 }
 
-/// Fills a [`Batch`].
+/// Collects records into a [`Batch`].
 #[derive(Debug)]
 pub struct BatchBuilder {
     block: BlockBuf,
@@ -264,7 +265,7 @@ impl BatchBuilder {
     /// Adds a record whose payload `write` builds in place.
     ///
     /// # Panics
-    /// As [`Self::push`].
+    /// In the same cases as [`Self::push`].
     pub fn push_with(&mut self, zxid: Zxid, write: impl FnOnce(&mut RecordWriter<'_>)) {
         assert!(zxid > self.last, "record {zxid} pushed after {}", self.last);
         let start = self.end;
@@ -300,12 +301,13 @@ impl BatchBuilder {
         self.end - FRAME_HEADER_LEN
     }
 
-    /// What the batch would cost if it were finished now.
+    /// An upper bound for the log space, in bytes, that the batch would use if it were finished now.
     pub fn cost(&self) -> u64 {
         self.cost_with(0)
     }
 
-    /// The cost with `records_len` more bytes of records, including [their headers](RECORD_HEADER_LEN).
+    /// What the batch would cost after adding `records_len` bytes of records. `records_len` includes [the record
+    /// headers](RECORD_HEADER_LEN).
     pub fn cost_with(&self, records_len: usize) -> u64 {
         batch_cost(self.len() + records_len)
     }
@@ -329,7 +331,7 @@ pub struct RecordWriter<'a> {
 }
 
 impl RecordWriter<'_> {
-    /// Adds bytes.
+    /// Appends `bytes` to the record, and grows the buffer if necessary.
     pub fn put(&mut self, bytes: &[u8]) {
         let end = *self.end + bytes.len();
         reserve(self.block, end);

@@ -70,9 +70,9 @@
 //!     16       payload
 //! ```
 //!
-//! A *base frame* holds no record. It starts a segment for which no record exists yet, after a truncation or after a
-//! snapshot from the leader was installed. Such a segment is written as [`NEW_NAME`], synced and renamed, so it appears
-//! atomically.
+//! A *base frame* holds no record. It starts a segment that has no records yet, which happens after a truncation or
+//! after a snapshot from the leader was installed. Such a segment is written under the name [`NEW_NAME`], synced and
+//! renamed, so it appears atomically.
 //!
 //! Each segment header has a *link*: the position at which the log ends in the previous segment. The link shows whether
 //! a truncation or a snapshot installation created the segment:
@@ -100,7 +100,7 @@ pub const FORMAT_VERSION: u32 = 1;
 
 /// Field offsets in a segment header.
 pub mod segment_field {
-    /// Magic.
+    /// The magic bytes that identify the file as a segment.
     pub const MAGIC: usize = 0;
     /// Format version.
     pub const VERSION: usize = MAGIC + 8;
@@ -108,21 +108,21 @@ pub mod segment_field {
     pub const BLOCK: usize = VERSION + 4;
     /// Log id.
     pub const LOG_ID: usize = BLOCK + 4;
-    /// Sequence of this segment.
+    /// Sequence number of this segment.
     pub const SEQUENCE: usize = LOG_ID + 8;
     /// Length of this segment.
     pub const SEGMENT_LEN: usize = SEQUENCE + 8;
-    /// Zxid of its first record.
+    /// The zxid of this segment's first record.
     pub const ZXID_FIRST: usize = SEGMENT_LEN + 8;
     /// Zxid of the last record before this segment.
     pub const ZXID_BEFORE: usize = ZXID_FIRST + 8;
-    /// Sequence of the segment before it.
+    /// Sequence number of the previous segment.
     pub const PREVIOUS_SEQUENCE: usize = ZXID_BEFORE + 8;
     /// Offset at which the log ends in the previous segment.
     pub const PREVIOUS_END: usize = PREVIOUS_SEQUENCE + 8;
     /// CRC of the last record before this segment.
     pub const CHAIN_BEFORE: usize = PREVIOUS_END + 8;
-    /// CRC of the bytes before it.
+    /// CRC of all preceding header bytes.
     pub const CRC: usize = CHAIN_BEFORE + 4;
     /// Total length of the header.
     pub const LEN: usize = CRC + 4;
@@ -130,19 +130,19 @@ pub mod segment_field {
 
 /// Field offsets in a frame header.
 pub mod frame_field {
-    /// Magic.
+    /// The magic number that identifies a frame header.
     pub const MAGIC: usize = 0;
     /// CRC of the rest of the sector.
     pub const CRC: usize = MAGIC + 4;
-    /// Log id.
+    /// The id of the log to which the frame belongs.
     pub const LOG_ID: usize = CRC + 4;
-    /// Sequence of the segment.
+    /// The sequence number of the frame's segment.
     pub const SEQUENCE: usize = LOG_ID + 8;
-    /// Number of the first block.
+    /// Offset of the field that holds the number of the frame's first block.
     pub const BLOCK: usize = SEQUENCE + 8;
-    /// Blocks in the frame.
+    /// The number of blocks in the frame.
     pub const BLOCKS: usize = BLOCK + 4;
-    /// Bytes of records.
+    /// The total length of the frame's records, in bytes.
     pub const RECORDS_LEN: usize = BLOCKS + 4;
     /// Number of records.
     pub const RECORDS: usize = RECORDS_LEN + 4;
@@ -154,25 +154,26 @@ pub mod frame_field {
     pub const ZXID_BEFORE: usize = CHAIN_AFTER + 4;
     /// First zxid.
     pub const ZXID_FIRST: usize = ZXID_BEFORE + 8;
-    /// Last zxid.
+    /// The zxid of the frame's last record.
     pub const ZXID_LAST: usize = ZXID_FIRST + 8;
-    /// Flags.
+    /// The frame's flag bits, such as `FLAG_UNSYNCED`.
     pub const FLAGS: usize = ZXID_LAST + 8;
-    /// Kind.
+    /// The frame's type: one of the `KIND_*` constants.
     pub const KIND: usize = FLAGS + 4;
-    /// CRCs of the other sectors.
+    /// The CRCs of the frame's sectors after the header. A large frame stores those CRCs in a separate table, and this
+    /// field then holds only that table's CRC.
     pub const TABLE: usize = KIND + 4;
 }
 
 /// Field offsets in a record.
 pub mod record_field {
-    /// Bytes of payload.
+    /// The length of the payload in bytes.
     pub const LEN: usize = 0;
     /// Chained CRC.
     pub const CRC: usize = LEN + 4;
-    /// Zxid.
+    /// The zxid of the record's transaction.
     pub const ZXID: usize = CRC + 4;
-    /// The payload.
+    /// The start of the payload, directly after the record's header.
     pub const PAYLOAD: usize = ZXID + 8;
 }
 
@@ -184,12 +185,13 @@ pub const RECORD_HEADER_LEN: usize = record_field::PAYLOAD;
 pub const SEGMENT_HEADER_LEN: usize = BLOCK_LEN;
 /// How many sector CRCs fit into the frame header.
 pub const TABLE_INLINE_MAX: usize = (SECTOR_LEN - frame_field::TABLE) / 4;
-/// Longest segment: block numbers and lengths have to fit their fields, and recovery holds one segment in memory.
+/// The maximum length of a segment. It is limited because block numbers and lengths must fit into their fields, and
+/// because recovery holds a whole segment in memory.
 pub const SEGMENT_LEN_MAX: u64 = 1 << 30;
 
-/// The frame was acknowledged without a sync (forceSync=no).
+/// The flag of a frame that was acknowledged without a sync (`forceSync=no`).
 pub const FLAG_UNSYNCED: u32 = 1;
-/// The frame holds records.
+/// The kind of a frame that holds records.
 pub const KIND_RECORDS: u32 = 1;
 /// The frame holds no record and marks where the log continues. Other kinds are reserved for future formats.
 pub const KIND_BASE: u32 = 2;
@@ -212,7 +214,7 @@ const _: () = assert!(SEGMENT_LEN_MAX / (BLOCK_LEN as u64) <= u32::MAX as u64);
 /// incrementing cannot overflow.
 pub const SEQUENCE_MAX: u64 = u64::MAX >> 1;
 
-/// Name of the segment with this sequence.
+/// The file name of the segment with this sequence number.
 pub fn segment_name(sequence: u64) -> String {
     format!("log.{sequence:016x}")
 }
@@ -261,7 +263,7 @@ pub struct SegmentHeader {
     pub sequence: u64,
     /// Length of the file.
     pub segment_len: u64,
-    /// Zxid of its first record.
+    /// Zxid of the segment's first record.
     pub zxid_first: Zxid,
     /// The link to the previous segment: the position at which the log ends there.
     pub previous: Position,
@@ -326,11 +328,11 @@ pub struct FrameHeader {
     pub log_id: u64,
     /// The segment's sequence number.
     pub sequence: u64,
-    /// Number of its first block in the segment.
+    /// The number of the frame's first block within the segment.
     pub block: u32,
-    /// Its length in blocks.
+    /// The frame's length in blocks.
     pub blocks: u32,
-    /// Bytes of records.
+    /// The total length of the frame's records, in bytes.
     pub records_len: u32,
     /// Number of records.
     pub records: u32,
@@ -344,9 +346,9 @@ pub struct FrameHeader {
     pub zxid_first: Zxid,
     /// Zxid of its last record.
     pub zxid_last: Zxid,
-    /// See [`FLAG_UNSYNCED`].
+    /// The frame's flag bits, such as [`FLAG_UNSYNCED`].
     pub flags: u32,
-    /// See [`KIND_RECORDS`].
+    /// The type of the frame: [`KIND_RECORDS`] or `KIND_BASE`.
     pub kind: u32,
 }
 
@@ -409,9 +411,10 @@ impl FrameHeader {
 /// The layout of a frame, determined by the length of its records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameLayout {
-    /// Length of the frame in bytes, a multiple of the block.
+    /// The length of the frame in bytes. It is a multiple of the block size.
     pub len: usize,
-    /// Sectors that have a CRC of their own in the table: all but the header and the table itself.
+    /// The number of sectors that have their own CRC in the table. These are all sectors except those of the header and
+    /// of the table itself.
     pub sectors: usize,
     /// Offset and length of the CRC table in bytes, or `None` if the CRCs are in the header.
     pub table: Option<(usize, usize)>,

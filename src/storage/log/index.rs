@@ -35,15 +35,15 @@ impl SegmentInfo {
     }
 }
 
-/// The segment headers and the marker of a directory.
+/// The segment headers and the durability marker that were read from a log directory.
 #[derive(Clone, Debug)]
 pub struct LogIndex {
     /// The log id, or `None` if no segment was ever used.
     pub log_id: Option<u64>,
     /// The segments in use, oldest first, without gaps.
     pub segments: Vec<SegmentInfo>,
-    /// Why the listing does not go back further than the oldest entry of `segments`: the segment before it is missing
-    /// or invalid. `None` if the log begins there.
+    /// The reason why `segments` lists no older segment: the segment before its oldest entry is missing or invalid.
+    /// `None` if that entry is the beginning of the log.
     pub below: Option<StorageError>,
     /// Sequence number and length of each segment file after the last one in use, in order.
     pub unopened: Vec<(u64, u64)>,
@@ -54,7 +54,7 @@ pub struct LogIndex {
 }
 
 impl LogIndex {
-    /// Reads all segment headers and the marker.
+    /// Reads all segment headers and the marker file (`log.marker`).
     ///
     /// # Errors
     /// If the newest segment's header is neither valid nor zero, or the disk fails.
@@ -62,7 +62,7 @@ impl LogIndex {
         Self::read_back_to(disk, Zxid(i64::MIN))
     }
 
-    /// Like `read`, but skips the segments that are not needed for the records after `after`.
+    /// Like `read`, but skips the segments that are not needed to replay the records newer than the zxid `after`.
     ///
     /// # Errors
     /// As for [`Self::read`].
@@ -83,8 +83,8 @@ impl LogIndex {
             let name = segment_name(sequence);
             if let Some(above) = segments.last() {
                 let expected = above.header.previous.sequence;
-                // The newer segment's header links back past this segment. So a truncation or an installed snapshot has
-                // made this segment obsolete.
+                // The newer segment's header names an older segment than this one as its predecessor. So a truncation
+                // or an installed snapshot has made this segment obsolete.
                 if sequence > expected {
                     void.push(sequence);
                     continue;
@@ -168,7 +168,8 @@ fn header_belongs(
         return foreign(field::SEGMENT_LEN, "its header has an invalid length or back link".to_owned());
     }
     let info = SegmentInfo { header: *header, len };
-    // Accept a newest segment that is too short. `Replay::finish` rejects it unless the log ends before the snapshot.
+    // The newest segment may be shorter than its header says. `Replay::finish` later rejects such a segment, unless the
+    // log ends before the snapshot's zxid.
     if len != header.segment_len && !(above.is_none() && info.is_short()) {
         return Err(info.wrong_length());
     }

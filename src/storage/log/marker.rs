@@ -29,7 +29,7 @@ use crate::storage::error::StorageError;
 
 /// Name of the file.
 pub const MARKER_NAME: &str = "log.marker";
-/// Length of the file: two slots of one block.
+/// Length of the marker file in bytes. It has two slots, each one block long.
 pub const MARKER_LEN: usize = 2 * BLOCK_LEN;
 
 const MAGIC_WORD: &[u8; 8] = b"zoomarkr";
@@ -51,14 +51,14 @@ const _: () = assert!(LEN == 64 && LEN <= super::format::SECTOR_LEN);
 pub struct Marker {
     /// The log id.
     pub log_id: u64,
-    /// How many markers were written before.
+    /// The number of markers that were written before this one.
     pub counter: u64,
     /// How far the log is durable.
     pub through: Position,
 }
 
 impl Marker {
-    /// Byte offset of its slot in the file.
+    /// The byte offset of this marker's slot in the file.
     pub fn offset(&self) -> u64 {
         (self.counter % 2) * BLOCK_LEN as u64
     }

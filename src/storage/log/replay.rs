@@ -72,8 +72,8 @@ impl LogIndex {
     }
 }
 
-/// Passes the records in `(after, through]` to `take`, in order and in pieces, until it returns `false`. Later frames
-/// are not examined, so a server can read the durable part of a log that it is writing.
+/// Passes the records in `(after, through]` to `take`, in order and in pieces. Stops early if `take` returns `false`.
+/// Frames after `through` are not examined, so a server can read the durable part of its log while it keeps appending.
 ///
 /// # Errors
 /// If a record is missing or the disk fails.
@@ -102,7 +102,8 @@ fn missing_before(first: &SegmentHeader, from: Zxid) -> StorageError {
     let newest =
         if from == Zxid::ZERO { "no snapshot exists".to_owned() } else { format!("the newest snapshot is {from}") };
     StorageError::Missing {
-        // Name the missing previous segment. A log that begins after a snapshot has none, so name its first segment.
+        // Report the segment before `first` as missing. If the log began after a snapshot, no such segment ever
+        // existed, so report `first` itself.
         file: segment_name(if first.previous.sequence == 0 { first.sequence } else { first.previous.sequence }),
         offset: first.previous.offset,
         what: format!(
@@ -128,11 +129,11 @@ pub struct Replay<'a> {
     /// If set, the replay stops at this record, and [`Self::finish`] must not be used.
     through: Option<Zxid>,
     last: LastSegment,
-    /// Buffers of recycled pieces.
+    /// Buffers that the caller has returned with `recycle`. Later reads reuse them.
     spare: Vec<Vec<u8>>,
 }
 
-/// A segment of which some pieces were read.
+/// A segment that the replay has partly read.
 #[derive(Debug)]
 struct OpenSegment {
     /// The position after the last validated frame.
@@ -145,7 +146,7 @@ struct OpenSegment {
 struct Checked {
     /// The position after the last valid frame.
     at: Position,
-    /// No valid frame follows in this segment.
+    /// Whether the segment has no further valid frame.
     is_end: bool,
 }
 
@@ -171,12 +172,12 @@ impl ReplaySegment {
             .filter(|record| record.zxid > self.from)
     }
 
-    /// Bytes of records in it.
+    /// The total size in bytes of the records in these frames.
     pub fn records_len(&self) -> usize {
         self.frames.iter().map(|&(_, len)| len).sum()
     }
 
-    /// Extends the piece to `len` bytes, or up to file offset `end`.
+    /// Reads more of the file until `self.bytes` holds `len` bytes, but never reads past the file offset `end`.
     fn read_on(&mut self, disk: &mut dyn Disk, len: usize, end: u64) -> Result<(), StorageError> {
         let (name, base, bytes) = (&self.name, self.base, &mut self.bytes);
         let have = bytes.len();
@@ -196,7 +197,7 @@ impl ReplaySegment {
         Ok(())
     }
 
-    /// Adds the piece that follows.
+    /// Appends `other`, which must be the next piece of the same segment.
     fn append(&mut self, other: Self) {
         self.bytes.truncate(other.base - self.base);
         self.bytes.extend_from_slice(&other.bytes);
@@ -239,7 +240,7 @@ impl Replay<'_> {
     /// last piece may be empty.
     ///
     /// # Errors
-    /// As for [`Self::next_segment`].
+    /// The same errors as [`Self::next_segment`].
     pub fn next_piece(&mut self, disk: &mut dyn Disk) -> Result<Option<ReplaySegment>, StorageError> {
         let Some(info) = self.index.segments.get(self.next) else { return Ok(None) };
         let header = &info.header;
@@ -301,7 +302,7 @@ impl Replay<'_> {
         self.next += 1;
         if has_no_frame {
             // The segment's first write was torn: its header reached the disk, but its first frame did not. So the
-            // segment was never in use, and the log ends in the previous segment, where the header says.
+            // segment was never in use. The log ends in the previous segment, at the position stored in this header.
             self.last = LastSegment::TornFirstWrite(header.sequence);
             return Ok(None);
         }
@@ -309,8 +310,8 @@ impl Replay<'_> {
         Ok(Some(piece))
     }
 
-    /// Validates the frames in `piece` from `at` up to file offset `read_len`, and records their offsets in `piece`.
-    /// Reads more bytes only if `piece` does not hold one whole frame.
+    /// Validates the frames in `piece`, from position `at` up to file offset `read_len`. Adds the location of each
+    /// valid frame to `piece.frames`. Reads more from the disk only if `piece` does not yet contain a whole frame.
     fn check_frames(
         &self,
         disk: &mut dyn Disk,

@@ -25,7 +25,7 @@ use crate::storage::disk::BLOCK_LEN;
 pub struct Record<'a> {
     /// Byte offset in the segment.
     pub offset: u64,
-    /// Its zxid.
+    /// The transaction's zxid.
     pub zxid: Zxid,
     /// The transaction's bytes.
     pub payload: &'a [u8],
@@ -34,9 +34,9 @@ pub struct Record<'a> {
 /// A fully validated frame.
 #[derive(Clone, Copy, Debug)]
 pub struct Frame<'a> {
-    /// Its header.
+    /// The frame's header.
     pub header: FrameHeader,
-    /// Byte offset in the segment.
+    /// The frame's byte offset in the segment.
     pub offset: u64,
     /// The position after the frame.
     pub after: Position,
@@ -81,7 +81,7 @@ impl<'a> Iterator for Records<'a> {
 /// The result of checking for a frame at an offset.
 #[derive(Clone, Debug)]
 pub enum FrameCheck<'a> {
-    /// A frame that continues the log.
+    /// A valid frame that is the next one in the log.
     Good(Frame<'a>),
     /// The first sector is all zero: the log ends here, or the first sector of the last write was lost.
     Blank,
@@ -91,10 +91,10 @@ pub enum FrameCheck<'a> {
         end: u64,
         /// Offset of the first unwritten sector.
         hole: u64,
-        /// The frame was acknowledged without a sync.
+        /// Whether the frame was acknowledged without a sync.
         unsynced: bool,
     },
-    /// Corrupted: neither the intended data nor the previous zeros.
+    /// The frame is corrupted: its bytes are neither the intended data nor the zeros that were there before the write.
     Bad {
         /// Byte offset in the segment.
         offset: u64,
@@ -103,13 +103,14 @@ pub enum FrameCheck<'a> {
     },
 }
 
-/// Checks that the frame at offset `at` is valid and continues the log `log_id` from `before`.
+/// Checks that the frame at offset `at` is valid, belongs to the log `log_id`, and directly follows the position
+/// `before`.
 pub fn check_frame(segment: &[u8], at: usize, log_id: u64, before: Position) -> FrameCheck<'_> {
     check_frame_within(segment, 0, at, log_id, before)
 }
 
-/// Like [`check_frame`], for a piece of the segment that starts at `base`. The piece must contain the whole frame or
-/// reach the end of the segment.
+/// Like [`check_frame`], but takes only a piece of the segment. `base` is the offset of `piece` in the segment. The
+/// piece must contain the whole frame or reach the end of the segment.
 pub(super) fn check_frame_within(
     piece: &[u8],
     base: usize,
@@ -194,7 +195,8 @@ fn check_sectors(frame: &[u8], layout: FrameLayout) -> Result<Option<usize>, usi
         Some((start, len)) => {
             let table = &frame[start..start + len];
             if get_u32(frame, frame_field::TABLE) != crc32fast::hash(table) {
-                // The CRC table is invalid, so no sector can be checked. An all-zero sector in it means a torn write.
+                // The CRC table is invalid, so no sector can be checked. An all-zero sector within the table indicates
+                // a torn write.
                 let hole = table.chunks(SECTOR_LEN).position(is_zero);
                 return hole.map(|index| Some(start + index * SECTOR_LEN)).ok_or(start);
             }
@@ -247,13 +249,13 @@ fn check_records(header: &FrameHeader, bytes: &[u8]) -> Result<(), (usize, Strin
 /// The state of the last segment after its last valid frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tail {
-    /// Zeros up to the end of the file. Appends can continue here.
+    /// Only zeros follow, up to the end of the file. Appends can continue in this segment.
     Clean,
     /// A torn write. It may be discarded, and the log continues in a new segment.
     Torn {
         /// Offset of the first unwritten data.
         offset: u64,
-        /// Number of discarded bytes, up to the last non-zero data.
+        /// Number of discarded bytes, not counting trailing zeros.
         len: u64,
     },
 }
@@ -292,7 +294,7 @@ pub fn check_tail(segment: &[u8], at: usize, log_id: u64, before: Position) -> R
 }
 
 /// Classifies a segment without a header: either it is preallocated and all zero, or its first write was torn. `before`
-/// is the end of the log.
+/// is the position at which the log ends before this segment.
 pub fn check_unopened(segment: &[u8], sequence: u64, log_id: u64, before: Position) -> Result<Tail, (u64, String)> {
     if is_zero(segment) {
         return Ok(Tail::Clean);
@@ -307,7 +309,8 @@ pub fn check_unopened(segment: &[u8], sequence: u64, log_id: u64, before: Positi
     let at = SEGMENT_HEADER_LEN;
     match check_frame(segment, at, log_id, start) {
         FrameCheck::Good(frame) => {
-            // Only the segment header was lost. With `forceSync` on, this is a torn write only if no data follows.
+            // The first frame is valid, but the segment header is missing. With `forceSync` on, a torn write explains
+            // this only if no data follows that frame.
             let rest = segment.get(frame.after.offset as usize..).unwrap_or_default();
             if let Behind::Synced(behind) = frames_behind(segment, at, log_id, sequence) {
                 return Err((0, format!("no segment header, but a valid frame at offset {behind}")));
@@ -336,7 +339,8 @@ enum Behind {
 fn frames_behind(segment: &[u8], at: usize, log_id: u64, sequence: u64) -> Behind {
     let mut behind = Behind::Nothing;
     for (index, block) in segment.chunks_exact(BLOCK_LEN).enumerate().skip(at / BLOCK_LEN + 1) {
-        // Client data cannot pass for a frame header, because the log id is random and never sent over the network.
+        // Client data cannot be mistaken for a frame header, because the log id is random and never sent over the
+        // network.
         let Some(header) = FrameHeader::decode(block) else { continue };
         if header.log_id == log_id && header.sequence == sequence && header.block as usize == index {
             if header.flags & FLAG_UNSYNCED == 0 {
@@ -355,7 +359,8 @@ mod tests {
 
     const LOG: u64 = 0x1234;
 
-    /// Builds a segment of `frames` frames with one record each. Returns its bytes and the frame boundaries.
+    /// Builds a segment with one frame for each length in `record_lens`. Each frame holds one record. Returns the
+    /// segment's bytes and the frame boundaries.
     fn segment(record_lens: &[usize], unsynced: bool) -> (Vec<u8>, Vec<Position>) {
         let mut bytes = vec![0; SEGMENT_HEADER_LEN];
         let mut at = Position { sequence: 1, offset: SEGMENT_HEADER_LEN as u64, ..Position::start(LOG, Zxid::ZERO) };

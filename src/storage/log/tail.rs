@@ -15,7 +15,7 @@ use crate::storage::error::StorageError;
 /// Bytes read at a time to check that the rest of a segment is zero.
 const ZERO_CHECK_LEN: usize = 1 << 20;
 
-/// The extent of the valid log, and where it continues.
+/// Describes the valid part of the log, and where to append the next records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogTail {
     /// The log id, or `None` if no log was started.
@@ -30,11 +30,11 @@ pub struct LogTail {
     pub segments: Vec<(u64, Zxid)>,
     /// Sequence number and length of a preallocated segment that is still all zero.
     pub prepared: Option<(u64, u64)>,
-    /// The counter of the next marker.
+    /// The counter to store in the next durable marker (see `marker`). It counts the markers written so far.
     pub marker_counter: u64,
 }
 
-/// The defects of the log's files that a crash or a restored backup can explain.
+/// Defects in the log files that need repair. A crash or a restored backup can explain each of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogRepairs {
     /// A torn write to discard.
@@ -54,9 +54,9 @@ pub struct LogRepairs {
 pub struct TornWrite {
     /// File name.
     pub file: String,
-    /// The start offset.
+    /// The byte offset in the file at which the torn write starts.
     pub offset: u64,
-    /// Bytes up to the last one that is not zero.
+    /// The length in bytes, from `offset` to the end of the non-zero data.
     pub len: u64,
 }
 
@@ -65,9 +65,9 @@ pub struct TornWrite {
 pub(super) enum LastSegment {
     /// The log has no segment, or the replay has not reached the end of the newest one.
     Unread,
-    /// The segment has valid frames, followed by this tail.
+    /// The segment has valid frames. The value describes what follows the last of them.
     Used(Tail),
-    /// The segment of this sequence number has a header but no frame, because its first write was torn.
+    /// The segment with this sequence number has a header but no frame, because its first write was torn.
     TornFirstWrite(u64),
 }
 
@@ -82,7 +82,8 @@ pub(super) struct ReplayEnd<'a> {
 }
 
 impl ReplayEnd<'_> {
-    /// Checks that the remaining files and the marker agree with a log that ends here.
+    /// Checks that the remaining files and the durable marker are consistent with a log that ends where the replay
+    /// stopped.
     pub(super) fn check(&self, disk: &mut dyn Disk) -> Result<(LogTail, LogRepairs), StorageError> {
         let index = self.index;
         let is_behind = self.is_behind_snapshot();
@@ -153,7 +154,8 @@ impl ReplayEnd<'_> {
                 return Err(StorageError::Missing { file: segment_name(expected), offset: 0, what });
             }
             if is_unexpected && sequence > self.at.sequence + 1 {
-                // A segment is created only after the previous one has a durable frame, so such a frame was lost.
+                // A segment is created only after the previous one has a durable frame. The previous segment has none,
+                // so a frame was lost.
                 let what = format!("no valid frame, but the later segment {name} exists");
                 return Err(StorageError::damaged(segment_name(expected - 1), 0, what));
             }
@@ -177,7 +179,8 @@ impl ReplayEnd<'_> {
                 Err((offset, what)) => return Err(StorageError::damaged(name, offset, what)),
                 Ok(Tail::Clean) => prepared = Some((sequence, len)),
                 Ok(Tail::Torn { offset, len }) => {
-                    // This may overwrite the previous segment's torn tail in `torn`. An earlier run handled that tail.
+                    // `repairs.torn` may already describe a torn write in the previous segment. Replacing that value is
+                    // safe, because an earlier run of the server has handled that write.
                     repairs.torn = Some(TornWrite { file: name.clone(), offset, len });
                     repairs.obsolete.push(name);
                 }
@@ -234,7 +237,8 @@ impl ReplayEnd<'_> {
     }
 }
 
-/// Classifies the data after the last valid frame of the last segment. `rest` is the part that was already read.
+/// Classifies the data after the last valid frame of the last segment. `rest` is the beginning of that data, which the
+/// caller has already read.
 pub(super) fn classify_tail(
     disk: &mut dyn Disk,
     name: &str,

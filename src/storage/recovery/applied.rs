@@ -9,7 +9,7 @@ use crate::tree::{Change, Tree};
 use crate::wire::session_key::KeyChange;
 use crate::wire::txn::{Txn, TxnDigest, TxnRecord};
 
-/// The state as the log is applied to it.
+/// The tree and the sessions, which recovery updates as it replays the log.
 pub(in crate::storage) struct Applied {
     pub(in crate::storage) tree: Tree,
     pub(in crate::storage) sessions: BTreeMap<SessionId, i32>,
@@ -44,7 +44,8 @@ impl Applied {
         Ok(())
     }
 
-    /// Applies `record`, which was decoded from `payload`. Returns whether its digest matches, if it was compared.
+    /// Applies `record`, which was decoded from `payload`. Returns whether the record's digest equals the tree's, or
+    /// `None` if they were not compared.
     pub(in crate::storage) fn transaction(&mut self, record: &TxnRecord<'_>, payload: &[u8]) -> Option<bool> {
         self.changes.clear();
         self.tree.apply(&record.header, &record.txn, &mut self.changes);

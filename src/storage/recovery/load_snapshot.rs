@@ -124,9 +124,9 @@ struct Load<'a> {
     sessions: BTreeMap<SessionId, i32>,
     lists: Arc<ListNumbers>,
     kind: RecordKind,
-    /// The number of sessions, ACLs and znodes loaded so far.
+    /// The number of znodes for which each decoder reserves memory in advance.
     counts: [u64; 3],
-    /// The capacity reserved for each decoder.
+    /// The number of znodes for which each decoder reserves memory in advance.
     znodes_per_part: usize,
 }
 
@@ -155,7 +155,8 @@ impl Load<'_> {
         self.insert(part)
     }
 
-    /// If several decoders fail, reports the error at the lowest offset.
+    /// Decodes the snapshot's frames on `threads` threads. If several threads fail, returns the error at the lowest
+    /// file offset.
     fn decode_in_parallel(
         &mut self,
         disk: &mut dyn Disk,

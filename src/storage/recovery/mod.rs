@@ -9,9 +9,9 @@
 //!
 //! If the log is too old or missing, the writes that the server acknowledged after the snapshot are lost. So an
 //! ensemble member marks its history as in doubt ([`Epochs::in_doubt`]), and elections ignore its vote. The vote counts
-//! again once the member has received a leader's history, or once all other voters have reported their histories to the
-//! member. Without the second condition, an ensemble could not elect a leader after all its members were restored from
-//! backups.
+//! again once the member has received a leader's history. It also counts again once all other voters have reported
+//! their histories to the member. This second rule lets an ensemble elect a leader after all its members were restored
+//! from backups.
 //!
 //! This file decides which snapshot and which log to trust. `load_snapshot` and `replay_log` do the
 //! decoding, in parallel where that pays off.
@@ -54,12 +54,12 @@ pub struct Recovered {
     pub log: UnrepairedLog,
     /// The snapshot that recovery started from.
     pub snapshot: Option<Zxid>,
-    /// The size of its file; 0 if there was none.
+    /// The size of that snapshot's file, or 0 if there was no snapshot.
     pub snapshot_len: u64,
     /// The errors of newer snapshots that were skipped because they are damaged. Their changes were replayed from the
     /// log instead.
     pub passed_over: Vec<StorageError>,
-    /// Transactions applied from the log.
+    /// The number of transactions applied from the log.
     pub transactions: u64,
     /// How often the tree digest differed from the logged digest during the replay, and the zxid of the first mismatch.
     /// A mismatch does not stop recovery. Apache also only counts them (`digest_mismatches_count`).
@@ -72,7 +72,8 @@ pub struct Recovered {
 
 /// Recovers the state from the directory without modifying it.
 ///
-/// `progress` is called periodically on the calling thread, and may read a clock.
+/// `progress` is called periodically on the calling thread. Recovery itself uses no clock, but the callback may read
+/// one.
 ///
 /// # Errors
 /// If acknowledged data would be missing. The error names the file, the offset and the problem.
@@ -91,7 +92,8 @@ pub fn recover(
     if let Some(newest) = newest
         && tail.end.zxid < newest
     {
-        // The newest snapshot is corrupted and the log ends before its zxid, so data is lost. Report that snapshot.
+        // The newest snapshot is corrupted and the log does not reach that snapshot's zxid, so data is lost. Return the
+        // snapshot's error.
         return Err(passed_over.swap_remove(0));
     }
     let mut has_lost_log = false;
@@ -145,10 +147,11 @@ pub fn load(
 }
 
 /// Makes `core` release the directory, recovers the state, and opens a new log core. Use it to get the state after a
-/// truncation ([`super::core::Report::Truncated`]). The new core counts the log space that it admits from zero again.
+/// truncation ([`super::core::Report::Truncated`]). The new core restarts its log space accounting (`Report::Room`) at
+/// zero.
 ///
 /// # Errors
-/// As for [`recover`] and [`LogCore::open`]. No log core owns the directory afterwards.
+/// The errors of [`recover`] and [`LogCore::open`]. After an error, no log core owns the directory.
 pub fn reload(
     core: LogCore,
     disk: &mut dyn Disk,
@@ -164,7 +167,7 @@ pub fn reload(
 
 /// The snapshots that recovery may start from.
 struct Candidates {
-    /// Newest first, with their file names.
+    /// The zxid and file name of each snapshot, newest first.
     snapshots: Vec<(Zxid, String)>,
     /// The zxid of a snapshot from the leader whose installation took effect, but whose file still has its temporary
     /// name.
@@ -187,7 +190,8 @@ fn candidates(disk: &mut dyn Disk, index: &LogIndex) -> Result<Candidates, Stora
     }
     for name in names {
         let Some(zxid) = snapshot_zxid(&name) else { continue };
-        // A snapshot with an unreadable header is not treated as obsolete, so that its corruption is reported.
+        // A snapshot from a different log is obsolete. One with an unreadable header is kept, so that recovery reports
+        // its corruption.
         let is_void = match own {
             Some(own) => SnapshotReader::log_of(disk, &name, zxid)?.is_some_and(|log_id| log_id != own),
             None => false,
@@ -205,9 +209,9 @@ fn candidates(disk: &mut dyn Disk, index: &LogIndex) -> Result<Candidates, Stora
 /// The state that the replay starts from, and the newer snapshots that were corrupted.
 struct Chosen {
     start: Start,
-    /// Their errors, newest first.
+    /// The errors of the corrupted snapshots, newest first.
     passed_over: Vec<StorageError>,
-    /// Their zxids.
+    /// The zxids of the corrupted snapshots.
     damaged: Vec<Zxid>,
 }
 
@@ -223,8 +227,8 @@ fn load_newest_valid(
     let mut passed_over = Vec::new();
     let mut damaged = Vec::new();
     for (zxid, name) in snapshots {
-        // An older snapshot is useless if the log does not reach back to it. Report the newer snapshot's corruption
-        // instead.
+        // An older snapshot is useless if the log does not reach back to it. In that case stop, and report the
+        // corruption of the newer snapshot.
         if !passed_over.is_empty() && index.replay(*zxid).is_err() {
             break;
         }

@@ -14,7 +14,7 @@ pub struct Options {
     pub is_member: bool,
     /// Maximum number of recent records to return as history.
     pub history_records_max: usize,
-    /// Maximum total payload of those records, in bytes.
+    /// Maximum total payload of the records returned as history, in bytes.
     pub history_bytes_max: usize,
 }
 
@@ -33,22 +33,22 @@ impl Default for Options {
 /// A progress update from recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// Reading the snapshot of this version.
+    /// Recovery is reading the snapshot with this zxid.
     Snapshot {
         /// The snapshot's zxid.
         zxid: Zxid,
         /// Bytes read.
         read: u64,
-        /// Total bytes.
+        /// The size of the snapshot in bytes.
         len: u64,
     },
     /// Applying the log.
     Log {
         /// The last transaction applied.
         zxid: Zxid,
-        /// Transactions applied.
+        /// The number of transactions applied so far.
         transactions: u64,
-        /// Segments that are not yet read to their end.
+        /// The number of log segments that have not been read completely.
         segments_left: usize,
     },
 }

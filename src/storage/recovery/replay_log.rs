@@ -42,7 +42,7 @@ pub(super) fn replay_log(
         let reading = scope.spawn(move || {
             while let Some(piece) = replay.next_piece(disk)? {
                 if pieces_in.send((piece, replay.remaining())).is_err() {
-                    // The applying thread failed on a record and reports the error.
+                    // The other thread could not apply a record, and will report that error itself.
                     return Ok(None);
                 }
                 used.try_iter().for_each(|piece| replay.recycle(piece));

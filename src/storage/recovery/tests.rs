@@ -116,7 +116,8 @@ fn every_kind_of_znode_is_recovered_from_a_snapshot_and_from_the_log() {
     }
 }
 
-/// ZOOKEEPER-4643: receiving a leader's transactions does not mean that a new member took part in their epoch.
+/// ZOOKEEPER-4643: a new member may receive transactions from a leader without having taken part in the epoch of those
+/// transactions.
 #[test]
 fn a_new_member_that_stops_during_its_first_sync_has_no_current_epoch() {
     let mut disk = SimDisk::new(3);
@@ -233,7 +234,8 @@ fn corrupted_snapshots_do_not_count_as_retained_and_are_purged_once_enough_valid
     assert_eq!(how.snapshots_retained, 3);
     let mut disk = SimDisk::new(3);
     let mut tree = Tree::new(tree::Options::default());
-    // Starts, writes and takes a snapshot. Returns the valid and the corrupted snapshots.
+    // Recovers, writes one record and takes a snapshot. Returns the zxids of the valid snapshots and the number of
+    // `.damaged` files.
     let mut run = |disk: &mut SimDisk| {
         let found = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).expect("nothing is lost");
         assert_eq!(contents(found.tree.view()), contents(tree.view()));
@@ -253,7 +255,8 @@ fn corrupted_snapshots_do_not_count_as_retained_and_are_purged_once_enough_valid
         disk.damage(&snapshot_name(Zxid(zxid)), |bytes| bytes[5000] ^= 1);
     }
     assert_eq!(run(&mut disk), (vec![Zxid(1), Zxid(4)], 2), "corrupted snapshots are kept for inspection");
-    // This start does not read the corrupted snapshots, but their new names still mark them as corrupted.
+    // This restart does not read the corrupted snapshots. It recognizes them by the `.damaged` suffix that the previous
+    // run gave them.
     assert_eq!(run(&mut disk), (vec![Zxid(1), Zxid(4), Zxid(5)], 0));
     assert!(!disk.files().into_keys().any(|name| name.contains("damaged")));
     assert_eq!(run(&mut disk), (vec![Zxid(4), Zxid(5), Zxid(6)], 0));

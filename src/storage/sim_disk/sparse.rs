@@ -54,7 +54,7 @@ impl Sparse {
         self.resize(len.min(self.len));
     }
 
-    /// Extends the file if necessary.
+    /// Writes `bytes` at `offset`, and extends the file if necessary.
     pub(super) fn write(&mut self, offset: usize, bytes: &[u8]) {
         self.resize(self.len.max(offset + bytes.len()));
         for (sector, inside, outside) in pieces(offset, bytes.len()) {
@@ -67,7 +67,7 @@ impl Sparse {
         }
     }
 
-    /// Returns the number of bytes read, which is short at the end of the file.
+    /// Returns the number of bytes read. It is less than the buffer's length if the read reaches the end of the file.
     pub(super) fn read(&self, offset: u64, buffer: &mut [u8]) -> usize {
         let start = usize::try_from(offset).unwrap_or(usize::MAX).min(self.len);
         let len = buffer.len().min(self.len - start);

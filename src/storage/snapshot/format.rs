@@ -20,7 +20,8 @@
 //!     56       payload, zeros to the end of the block
 //! ```
 //!
-//! Payload of the header and the footer. The footer holds the counts of the records actually written:
+//! The header and the footer have the following payload. In the footer, the counts are those of the records actually
+//! written.
 //!
 //! ```text
 //!      0    4  format version
@@ -44,29 +45,29 @@ pub const FORMAT_VERSION: u32 = 1;
 
 /// Field offsets in a frame.
 pub mod field {
-    /// Magic.
+    /// Offset of the magic number.
     pub const MAGIC: usize = 0;
-    /// CRC of the rest.
+    /// The CRC of all bytes of the frame after this field.
     pub const CRC: usize = MAGIC + 4;
-    /// Log id.
+    /// The id of the log that the snapshot belongs to.
     pub const LOG_ID: usize = CRC + 4;
     /// Zxid of the version.
     pub const ZXID: usize = LOG_ID + 8;
-    /// Offset in the file.
+    /// The frame's own offset in the file.
     pub const OFFSET: usize = ZXID + 8;
     /// Number of the frame.
     pub const NUMBER: usize = OFFSET + 8;
-    /// Kind.
+    /// The kind of the frame.
     pub const KIND: usize = NUMBER + 4;
     /// Number of blocks.
     pub const BLOCKS: usize = KIND + 4;
-    /// Bytes of payload.
+    /// Offset of the field that holds the payload length in bytes.
     pub const PAYLOAD_LEN: usize = BLOCKS + 4;
-    /// Number of records.
+    /// Offset of the field that holds the number of records.
     pub const RECORDS: usize = PAYLOAD_LEN + 4;
     /// CRC over the CRCs of all earlier frames.
     pub const CHAIN: usize = RECORDS + 4;
-    /// The payload.
+    /// Start of the payload.
     pub const PAYLOAD: usize = CHAIN + 4;
 }
 
@@ -103,7 +104,7 @@ pub fn damaged_name(zxid: Zxid) -> String {
     format!("{}.damaged", snapshot_name(zxid))
 }
 
-/// Whether `name` is a `damaged_name`.
+/// Whether `name` is the file name of a snapshot that was marked as corrupted, in the format of `damaged_name`.
 pub fn is_damaged(name: &str) -> bool {
     name.strip_suffix(".damaged").is_some_and(|name| snapshot_zxid(name).is_some())
 }
@@ -171,7 +172,7 @@ impl SnapshotWriter {
         self.offset
     }
 
-    /// Records so far.
+    /// The number of records encoded so far.
     pub fn records(&self) -> u64 {
         self.records
     }
@@ -189,7 +190,7 @@ impl SnapshotWriter {
         self.frame(FrameKind::Records, payload, count, block);
     }
 
-    /// The footer, which comes last.
+    /// Writes the footer, the last frame of a snapshot, to `block`.
     pub fn footer(&mut self, block: &mut BlockBuf) {
         let payload = self.info_payload();
         self.frame(FrameKind::Footer, &payload, 0, block);
@@ -233,14 +234,14 @@ impl SnapshotWriter {
     }
 }
 
-/// A frame whose contents and position are valid.
+/// Describes a frame whose contents and position in the file have been validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameInfo {
     /// The frame type.
     pub kind: FrameKind,
-    /// Its length in bytes.
+    /// The frame's length in bytes.
     pub len: usize,
-    /// Bytes of payload, which begin at [`field::PAYLOAD`].
+    /// The length of the payload in bytes. The payload begins at [`field::PAYLOAD`].
     pub payload_len: usize,
     /// Records in the payload.
     pub records: u32,
@@ -282,7 +283,7 @@ impl SnapshotJudge {
         self.log_id
     }
 
-    /// Records so far.
+    /// The number of records read so far.
     pub fn records(&self) -> u64 {
         self.records
     }

@@ -13,16 +13,16 @@ use crate::ids::Zxid;
 
 /// The target size of the records in one snapshot frame, in bytes. A long record may exceed it. A snapshot is written
 /// one frame (a *slice*) at a time, between appends to the log. An append waits for at most one slice, which takes less
-/// than 100 µs to build. The value is slightly below a multiple of the block size, so that the frame header and the
-/// last record, which usually crosses the target, need no extra block.
+/// than 100 µs to build. The value is slightly below a multiple of the block size. This leaves space in the last block
+/// for the frame header and for the last record, which usually crosses the target.
 pub const SNAPSHOT_SLICE_LEN: usize = 30 << 10;
 
 /// Supplies the records of one version, which must not change while it is read.
 pub trait SnapshotSource: Send {
     /// The version's zxid, the number of records of each kind, and the tree digest.
     fn info(&self) -> SnapshotInfo;
-    /// Appends whole records to `out` until it holds `budget` bytes or none are left. Returns the number added, which
-    /// is 0 only at the end.
+    /// Appends whole records to `out` until `out` holds `budget` bytes or no records are left. Returns the number of
+    /// records added, which is 0 only at the end of the snapshot.
     fn fill(&mut self, out: &mut Vec<u8>, budget: usize) -> u32;
     /// Whether this snapshot from the leader belongs to a history that is unrelated to the local state. When a snapshot
     /// replaces the local state, the log core keeps the old files for the operator. It keeps only one such set of
@@ -36,10 +36,10 @@ pub trait SnapshotSource: Send {
 /// The summary of a completed snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotDone {
-    /// The version's zxid.
+    /// The zxid of the tree version that the snapshot contains.
     pub zxid: Zxid,
     /// Length of the file, bytes.
     pub len: u64,
-    /// Records in it.
+    /// The number of records in the file.
     pub records: u64,
 }

@@ -44,7 +44,7 @@ pub struct SnapshotReader {
     ahead: Vec<u8>,
     /// Number of bytes in `ahead` that are already validated.
     used: usize,
-    /// Buffers of recycled frames.
+    /// Buffers for reuse, taken from the frames that were passed to `recycle`.
     spare: Vec<Vec<u8>>,
 }
 
@@ -137,7 +137,7 @@ impl SnapshotReader {
     /// the range themselves and pass the data to [`Self::feed`].
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] if no frame begins there.
+    /// [`StorageError::Damaged`] if the buffered data does not start with a valid frame header.
     pub(crate) fn wants(&self, file_len: u64) -> Result<Option<(u64, usize)>, StorageError> {
         let ahead = &self.ahead[self.used..];
         let len = match ahead.len() {
@@ -157,7 +157,8 @@ impl SnapshotReader {
         self.ahead.extend_from_slice(bytes);
     }
 
-    /// Advances by one frame of any kind.
+    /// Reads and verifies the next frame, and discards its contents. At the start of the file, that frame is the
+    /// header.
     pub(crate) fn next_frame_or_header(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         if self.judge.offset() == 0 {
             self.next_frame_of_any_kind(disk).map(|_| ())
@@ -184,7 +185,7 @@ impl SnapshotReader {
         Ok((info.kind, SnapshotFrame { offset, records: info.records, payload_len: info.payload_len, bytes }))
     }
 
-    /// Makes at least `len` bytes available, unless the file ends before.
+    /// Reads until at least `len` unused bytes are buffered, or until the file ends.
     fn read_ahead(&mut self, disk: &mut dyn Disk, len: usize) -> Result<(), StorageError> {
         if self.ahead.len() - self.used >= len {
             return Ok(());

@@ -30,7 +30,8 @@ impl<E: Entry> Map<E> {
             is_through = true;
             for (slot, digits) in &mut *slots {
                 if let Child::Branch(branch) = slot.child() {
-                    // SAFETY: reachable from this map's root, so alive and constant while the map is borrowed.
+                    // SAFETY: the branch is reachable from this map's root, so it stays alive and unchanged while the
+                    // map is borrowed.
                     *slot = unsafe { branch.as_ref() }.slots[digit(*digits, 0)];
                     *digits >>= FANOUT.trailing_zeros();
                     is_through = false;
@@ -56,7 +57,8 @@ impl<E: Entry> Map<E> {
             if let Child::Leaf(leaf) = slot.child()
                 && slot.extra() == tag(*hash)
             {
-                // SAFETY: as above; a leaf in this map is one of `E`.
+                // SAFETY: the leaf is reachable from this map's root, so it is alive and constant while the map is
+                // borrowed. Every leaf in this map is a `Leaf<E>`.
                 seen ^= unsafe { &(*leaf.cast::<Leaf<E>>().as_ptr()).entry }.touch();
             }
         }

@@ -50,14 +50,14 @@ const CHUNK_LEN_MIN: usize = 16 << 10;
 struct Free {
     /// The next block in the batch.
     next: *mut Self,
-    /// In the first block of a batch: the first block of the next batch.
+    /// Links to the first block of the next batch. Only the first block of each batch uses this field.
     next_batch: *mut Self,
 }
 
 /// The global lists of surplus batches, by size class.
 static PUT_ASIDE: [AtomicPtr<Free>; CLASSES] = [const { AtomicPtr::new(ptr::null_mut()) }; CLASSES];
 
-/// Unused chunk remainders of threads that have exited.
+/// When a thread exits, the unused remainder of its chunk is kept here.
 static RESTS: Mutex<Vec<Rest>> = Mutex::new(Vec::new());
 
 /// The unallocated remainder of a chunk.
@@ -66,7 +66,7 @@ struct Rest {
     len: usize,
 }
 
-// SAFETY: the value exclusively owns this plain memory.
+// SAFETY: a `Rest` is the only owner of the raw memory that it points to.
 unsafe impl Send for Rest {}
 
 /// Per-thread allocator state.
@@ -80,7 +80,8 @@ struct Own {
 struct List {
     first: *mut Free,
     len: u32,
-    /// Batches that this thread has taken from the global list. When `first` is null, the next batch refills the list.
+    /// Batches of free blocks that this thread has taken from the global list. When `first` is null, the next batch
+    /// refills this `List`.
     batches: *mut Free,
 }
 
@@ -104,7 +105,8 @@ pub(super) fn allocate(layout: Layout) -> NonNull<u8> {
     let Some(class) = class_of(layout) else { return system(layout) };
     // SAFETY: `allocate` is not reentrant, so the thread-local state is borrowed only once.
     let own = OWN.try_with(|own| unsafe { (*own.get()).allocate(class) });
-    // While a thread exits, `OWN` may be gone, so use the system allocator. `free` will put the block on a free list.
+    // While a thread exits, `OWN` may be gone, so use the system allocator. Allocate the full size of the class,
+    // because `free` will put the block on a free list for reuse.
     own.unwrap_or_else(|_| system(Layout::from_size_align(class * STEP, STEP).expect("a short block")))
 }
 
@@ -119,10 +121,12 @@ pub(super) unsafe fn free(block: NonNull<u8>, layout: Layout) {
         return unsafe { dealloc(block.as_ptr(), layout) };
     };
     let block = block.cast::<Free>();
-    // SAFETY: as in `allocate`; the block has at least `CLASS_MIN` steps, is word-aligned, and is unused.
+    // SAFETY: the thread-local state is borrowed only once, as in `allocate`. The block is at least `CLASS_MIN` words
+    // long, word-aligned and unused.
     let own = OWN.try_with(|own| unsafe { (*own.get()).free(block, class) });
     if own.is_err() {
-        // SAFETY: as above; the block forms a batch of one.
+        // SAFETY: the block is large enough for a `Free`, word-aligned and unused. With both links null, it is a valid
+        // batch of one block.
         unsafe {
             block.write(Free { next: ptr::null_mut(), next_batch: ptr::null_mut() });
             put_aside(block, class);
@@ -187,7 +191,7 @@ impl Own {
     }
 
     /// # Safety
-    /// The block is `class` steps long (at least [`CLASS_MIN`]), word-aligned, and unused.
+    /// The block must be word-aligned, unused, and `class * STEP` bytes long. `class` must be at least [`CLASS_MIN`].
     #[inline]
     unsafe fn free(&mut self, block: NonNull<Free>, class: usize) {
         let list = &mut self.lists[class];
@@ -233,7 +237,8 @@ impl Drop for Own {
             }
             let mut batches = list.batches;
             while let Some(batch) = NonNull::new(batches) {
-                // SAFETY: as above; the link is read before the batch is published.
+                // SAFETY: this thread owns the batch and stops using it. `next_batch` is read before `put_aside` hands
+                // the batch to other threads.
                 unsafe {
                     batches = batch.as_ref().next_batch;
                     put_aside(batch, class);
@@ -259,14 +264,14 @@ mod tests {
     /// A block filled with a marker byte that must stay intact until the block is freed.
     struct Marked(NonNull<u8>, Layout, u8);
 
-    // SAFETY: it owns its memory.
+    // SAFETY: a `Marked` is the only owner of its block.
     unsafe impl Send for Marked {}
 
     impl Marked {
         fn new(len: usize, mark: u8) -> Self {
             let layout = Layout::from_size_align(len, 4).expect("short");
             let block = allocate(layout);
-            // SAFETY: a fresh block of this length.
+            // SAFETY: the block was just allocated and has `len` bytes.
             unsafe { block.write_bytes(mark, len) };
             Self(block, layout, mark)
         }
@@ -318,7 +323,7 @@ mod tests {
         const COUNT: usize = 3 * KEPT_MAX as usize;
         let make = || {
             thread::spawn(|| {
-                // SAFETY: as in `allocate`.
+                // SAFETY: `allocate` is not reentrant, so the thread-local state is borrowed only once.
                 let make = || OWN.with(|own| unsafe { (*own.get()).allocate(CLASS) }).expose_provenance();
                 (0..COUNT).map(|_| make()).collect::<BTreeSet<_>>()
             })

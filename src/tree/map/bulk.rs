@@ -24,14 +24,14 @@ pub struct Leaves<E: Entry> {
     entries: PhantomData<E>,
 }
 
-// SAFETY: it owns its leaves, as a Vec of entries would, and entries are Send.
+// SAFETY: `Leaves` owns its leaves, just as a Vec owns its elements, and the entries in the leaves are Send.
 unsafe impl<E: Entry> Send for Leaves<E> {}
 // SAFETY: a shared reference exposes only the length and the seed.
 unsafe impl<E: Entry> Sync for Leaves<E> {}
 
 impl<E: Entry> Leaves<E> {
-    /// Creates an empty collection. The finished maps are later moved to a heap. That heap must have the seed
-    /// `heap_seed`, and no version may have been cut from it before the move.
+    /// Creates an empty collection. The finished maps are later moved to a heap, which must have the seed `heap_seed`.
+    /// `Heap::cut` must not be called on that heap before the move.
     pub fn new(heap_seed: u64) -> Self {
         Self { heap: Heap::new(heap_seed), leaves: Vec::new(), entries: PhantomData }
     }
@@ -78,14 +78,14 @@ impl<E: Entry> Leaves<E> {
     /// If two entries have the same key. Returns a copy of one of them.
     ///
     /// # Panics
-    /// If `heap` has a different seed or has cut a version.
+    /// If `heap` has a different seed, or if `Heap::cut` has already been called on it.
     pub fn into_map(mut self, heap: &mut Heap) -> Result<Map<E>, Box<E>> {
         self.leaves.sort_unstable_by_key(|&(rank, _)| rank);
         for equal in self.leaves.chunk_by(|(one, _), (other, _)| one == other) {
             for (index, &(_, slot)) in equal.iter().enumerate().skip(1) {
                 // SAFETY: `self` owns these leaves of `E` and keeps them alive until a map takes them.
                 let entry = unsafe { &slot.as_leaf::<E>().as_ref().entry };
-                // SAFETY: as above.
+                // SAFETY: `self` also owns the earlier leaves and keeps them alive.
                 let mut before = equal[..index].iter().map(|(_, slot)| unsafe { &slot.as_leaf::<E>().as_ref().entry });
                 if before.any(|other| other.matches(entry.key())) {
                     return Err(Box::new(entry.clone()));
@@ -121,7 +121,7 @@ impl<E: Entry> Leaves<E> {
     /// the entries that are in none of the maps.
     ///
     /// # Panics
-    /// If `heap` has a different seed or has cut a version.
+    /// If `heap` has a different seed, or if `Heap::cut` has already been called on it.
     pub fn finish(mut self, heap: &mut Heap) {
         self.drop_leaves();
         heap.absorb(std::mem::replace(&mut self.heap, Heap::new(heap.seed())));

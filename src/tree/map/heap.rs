@@ -1,9 +1,9 @@
-//! Tracks live versions and frees replaced nodes when no version needs them.
+//! Tracks the tree versions that readers still use, and frees replaced nodes when none of these versions needs them.
 //!
 //! Only the writer owns the heap. To *cut* a version is to freeze it and start the next one. A cut version is *live*
-//! while a reader holds a pin of it. A node is *created* at version `c`, and is *retired* at version `r` when an edit
-//! replaces or removes it. The node is visible in exactly the versions `c <= v < r`. A retired node waits in the *bag*
-//! (garbage list) of the newest live version before `r`.
+//! while a reader holds a *pin*, which is a reference to that version. A node is *created* at version `c`, and is
+//! *retired* at version `r` when an edit replaces or removes it. The node is visible in exactly the versions `c <= v <
+//! r`. A retired node waits in the *bag* (garbage list) of the newest live version before `r`.
 //!
 //! When a version loses its last pin, its bag is emptied. Each node in the bag is checked against the next older live
 //! version. If that version's number is at least the node's creation version `c`, the node is still visible there and
@@ -39,13 +39,15 @@ use super::node::Node;
 use super::part::{PARTS, Part, Passed};
 use super::pool::Pool;
 
-/// The maximum number of emptied bags kept for reuse. Reuse avoids an allocation when every write cuts a version.
+/// The maximum number of empty bags (garbage lists) kept for reuse. Each version needs a bag, so reuse saves an
+/// allocation per write when every write creates a version.
 const SPARE_BAGS_MAX: usize = 16;
 
-/// The maximum capacity of a bag kept for reuse. A snapshot's bag can grow to hundreds of thousands of nodes.
+/// The maximum capacity of a bag (garbage list) that is kept for reuse. The limit is needed because a snapshot's bag
+/// can grow to hundreds of thousands of nodes.
 const SPARE_BAG_NODES_MAX: usize = 4096;
 
-/// The number of the first version that is cut.
+/// The number of the first version that a heap creates.
 const FIRST_VERSION: u64 = 1;
 
 /// Keeps one version alive. All nodes reachable from its roots stay unchanged until the last clone is dropped.
@@ -55,7 +57,7 @@ const FIRST_VERSION: u64 = 1;
 pub struct Pin(Arc<Pinned>);
 
 impl Pin {
-    /// The number of the version, which counts up with each cut.
+    /// The version's number. Each call to `Heap::cut` starts a version with the next number.
     pub fn version(&self) -> u64 {
         self.0.version
     }
@@ -63,7 +65,7 @@ impl Pin {
     /// Releases the parts of the map that a walk has already visited, so that their replaced nodes can be freed early.
     /// These parts must not be read in this version again; see the module documentation.
     pub fn give_up(&self, passed: Passed) {
-        // Release: all reads of these parts happen before they are freed.
+        // `Release` ordering ensures that all reads of these parts of the map happen before their nodes are freed.
         self.0.given_up.fetch_max(passed.0.0, Ordering::Release);
     }
 }
@@ -76,14 +78,16 @@ impl fmt::Debug for Pin {
 
 struct Pinned {
     version: u64,
-    /// The first part of the map that the reader may still read. It has released all earlier parts with `Pin::give_up`.
+    /// The number of the first part of the map (see the `part` module) that the reader may still read. The reader has
+    /// released all earlier parts with `Pin::give_up`.
     given_up: AtomicU8,
-    /// Shared with the heap. When the heap is dropped, it moves the nodes of pinned versions here, so they stay alive
-    /// as long as this pin does.
+    /// A list shared with the heap. When the heap is dropped, it moves the nodes that readers still use into this list.
+    /// Those nodes then stay alive as long as this `Pinned` does.
     graveyard: Arc<Graveyard>,
 }
 
-/// Holds the nodes of pinned versions after the heap is dropped. Freed with the last pin.
+/// Holds the nodes of versions that readers still use after the heap is dropped. It is freed when the last reader
+/// releases its version.
 #[derive(Default)]
 struct Graveyard {
     left: OnceLock<(Vec<Node>, Pool)>,
@@ -96,21 +100,23 @@ impl Drop for Graveyard {
         };
         for node in left {
             // SAFETY: the heap and all pins are gone, because each of them holds a reference to this graveyard. The
-            // node is in no version and in no other bag. `pool` is the pool that allocated it.
+            // node is in no version and in no other bag (garbage list). `pool` is the pool that allocated it.
             unsafe { node.free(&mut pool) };
         }
     }
 }
 
-/// The heap's record of a version that has been cut (frozen): its pin, and the retired nodes that wait for its readers.
+/// The heap's record of a frozen version. It holds the version's reference count (`pin`), and the retired nodes that
+/// cannot be freed while the version has readers.
 struct Version {
     number: u64,
-    /// The heap's own pin of this version. `None` after all readers have dropped their pins. The version then stays in
-    /// the list until its bag is empty.
+    /// The heap's own pin (counted reference) of this version. It becomes `None` after all readers have dropped their
+    /// pins. The version still stays in the heap's list of versions until `bag` is empty.
     pin: Option<Pin>,
     bag: Vec<Node>,
-    /// Retired nodes that were moved out of `bag` and grouped by the part of the map that they belong to. Used only
-    /// once the reader has released a part (see the `part` module).
+    /// Retired nodes that were moved out of `bag`, grouped by the part of the map to which they belong. A part is a
+    /// subset of the map that a reader can release early (see the `part` module). These lists are used only after the
+    /// first such release.
     parts: Vec<Vec<Node>>,
     /// The index in `parts` at which `take_before` resumes its search. All lists before this index are empty.
     first_part: usize,
@@ -120,15 +126,16 @@ struct Version {
 }
 
 impl Version {
-    /// Takes one retired node that this version no longer needs, if there is one. Without readers, the version needs
-    /// none of its nodes. With readers, it still needs the nodes in those parts of the map that have not been released.
-    /// When the search finds such a node in the bag, it moves the node to `parts` and decrements `budget`. The search
-    /// of the bag stops when `budget` reaches zero.
+    /// Removes and returns one retired node that this version no longer needs, if there is one. A version without
+    /// readers needs none of its retired nodes. A version with readers still needs those in the parts of the map that
+    /// the readers have not released. Each node in the bag that is still needed moves to `parts` and decrements
+    /// `budget`. The search of the bag stops when `budget` reaches zero.
     fn take(&mut self, budget: &mut usize) -> Option<Node> {
         let Some(pin) = &self.pin else {
             return self.bag.pop().or_else(|| self.take_before(PARTS));
         };
-        // Acquire: see `Pin::give_up`.
+        // This Acquire pairs with the Release in `Pin::give_up`, so that a node is freed only after the reader has
+        // finished with it.
         let given_up = Part(pin.0.given_up.load(Ordering::Acquire));
         if given_up == Part::FIRST {
             return None;
@@ -153,7 +160,8 @@ impl Version {
             if node.is_some() {
                 return node;
             }
-            // Free the emptied list. If more nodes of this part are retired, `take` returns them straight from the bag.
+            // Free the emptied list. It is not needed again: `take` returns later nodes of this part of the map
+            // straight from the garbage list, `bag`.
             self.parts[self.first_part] = Vec::new();
             self.first_part += 1;
         }
@@ -168,7 +176,7 @@ impl Version {
 /// Memory usage of a heap.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HeapStats {
-    /// Pinned versions, as of the last reclaim.
+    /// The number of versions that readers still held when memory was last reclaimed.
     pub live_versions: usize,
     /// Nodes that are visible only in older versions.
     pub retired_nodes: usize,
@@ -183,8 +191,9 @@ pub struct HeapStats {
 /// The writer's state for all maps that are versioned together: hash seed, current version number, live versions and
 /// retired nodes.
 ///
-/// Dropping the heap leaks all nodes reachable from a current root, so call [`Map::clear`](super::Map::clear) first.
-/// The nodes of pinned versions are freed with the last pin.
+/// Dropping the heap leaks all nodes reachable from a current root, so call [`Map::clear`](super::Map::clear) first. A
+/// `Pin` keeps the nodes of its version alive, even after the heap is dropped. They are freed when the last `Pin` is
+/// dropped.
 pub struct Heap {
     seed: u64,
     current: u64,
@@ -258,8 +267,9 @@ impl Heap {
                     Some(older) if node.version() <= self.versions[older].number => {
                         self.versions[older].bag.push(node);
                     }
-                    // SAFETY: no reader can reach the node. Newer live versions lack it, by the bag invariant. This
-                    // version has released it. Older live versions predate it. No other bag holds it.
+                    // SAFETY: no reader can reach the node. Newer live versions do not contain it (see the bag
+                    // invariants in the module documentation). This version has released it. Older live versions
+                    // predate it. No other bag holds it.
                     _ => unsafe { self.free_retired(node) },
                 }
             }
@@ -281,11 +291,11 @@ impl Heap {
         true
     }
 
-    /// Rolls back to a pinned version. Nodes of that version that were retired since then become part of the current
-    /// version again. Each map must also be rolled back with [`Map::rewind`](super::Map::rewind) before its next edit.
-    /// That call frees the map's newer nodes.
+    /// Rolls back to the older version that the `Pin` in `to` keeps alive. Nodes of that version that were retired
+    /// since then become part of the current version again. Each map must also be rolled back with
+    /// [`Map::rewind`](super::Map::rewind) before its next edit. That call frees the map's newer nodes.
     ///
-    /// Newer versions that are still pinned stay readable until they are dropped.
+    /// A newer version stays readable for as long as a `Pin` refers to it.
     ///
     /// # Panics
     /// If the version is not an ancestor of the current one.
@@ -297,8 +307,9 @@ impl Heap {
                 break;
             }
             assert!(version.number != to || !version.abandoned, "rewind to version {to}, which a rewind abandoned");
-            // All nodes in this bag were retired after version `to`, or they would be in an older bag. Those with a
-            // creation version up to `to` thus belong to `to`. The rewind revives them, so remove them from the bag.
+            // All nodes in this bag were retired after version `to`, or they would be in an older bag. So any that were
+            // created at or before `to` are visible in `to`. The rewind puts those back in use, so remove them from the
+            // bag.
             let stats = &mut self.stats;
             version.bags().for_each(|bag| {
                 bag.retain(|node| {
@@ -317,7 +328,8 @@ impl Heap {
     /// Takes ownership of another heap's nodes, for maps that were built separately.
     ///
     /// # Panics
-    /// If the seeds differ, or either heap has cut a version: their version numbers would not be comparable.
+    /// If the hash seeds differ. Also if either heap has already cut a version, because the version numbers of the two
+    /// heaps would not be comparable.
     pub(super) fn absorb(&mut self, mut other: Self) {
         assert!(self.seed == other.seed, "the other heap's maps hash with another seed");
         let is_uncut = |heap: &Self| heap.versions.is_empty() && heap.current == FIRST_VERSION;
@@ -333,7 +345,7 @@ impl Heap {
         self.stats
     }
 
-    /// The version being written. Only the writer can access its nodes.
+    /// The number of the version that is being written. Only the writer can access that version's nodes.
     #[inline(always)]
     pub(super) fn current(&self) -> u64 {
         self.current
@@ -389,7 +401,7 @@ impl Heap {
     }
 
     fn advance(&mut self) {
-        // At a million cuts per second, the counter overflows only after half a million years.
+        // At a million versions per second, the counter overflows only after half a million years.
         self.current += 1;
         self.count_live();
     }
@@ -409,6 +421,7 @@ impl Drop for Heap {
             pool.leak();
         }
         assert!(self.graveyard.left.set((left, pool)).is_ok(), "a heap was dropped twice");
-        // The heap's pins and graveyard reference are dropped next. The last holder frees the remaining nodes.
+        // The remaining nodes now belong to the graveyard, which the heap and every pin share. They are freed when the
+        // last of these is dropped.
     }
 }

@@ -20,7 +20,7 @@ pub struct Cursor {
     depth: usize,
 }
 
-/// Slots of one node, and the next one to visit.
+/// The slots of one node, and the index of the next slot to visit.
 #[derive(Clone, Copy)]
 struct Frame<'a> {
     slots: &'a [Slot],
@@ -30,14 +30,14 @@ struct Frame<'a> {
 /// The entries of a map, in no particular order.
 pub struct Iter<'a, E> {
     frames: [Frame<'a>; FRAMES_MAX],
-    /// Frames in use.
+    /// The number of entries of `frames` that are in use.
     depth: usize,
     entries: PhantomData<&'a E>,
 }
 
 // SAFETY: an `Iter` is a shared borrow of a map, which is Sync.
 unsafe impl<E: Entry> Send for Iter<'_, E> {}
-// SAFETY: as above; a shared reference to an `Iter` only allows copying it.
+// SAFETY: an `Iter` is a shared borrow of a map, which is Sync. A shared reference to an `Iter` only allows copying it.
 unsafe impl<E: Entry> Sync for Iter<'_, E> {}
 
 impl<'a, E: Entry> Iter<'a, E> {
@@ -45,7 +45,8 @@ impl<'a, E: Entry> Iter<'a, E> {
         Self::below(&map.root)
     }
 
-    /// The entries below a slot of a map of `E` that is borrowed for `'a`.
+    /// Iterates over the entries in the subtree at `slot`. The slot must belong to a map of `E` that is borrowed for
+    /// `'a`.
     fn below(slot: &'a Slot) -> Self {
         let mut iter = Self { frames: [Frame { slots: &[], next: 0 }; FRAMES_MAX], depth: 0, entries: PhantomData };
         iter.push(std::slice::from_ref(slot));
@@ -82,13 +83,13 @@ impl<'a, E: Entry> Iter<'a, E> {
         Cursor { next, depth: self.depth }
     }
 
-    /// The parts of the map that this walk has finished. It will not read them again, even if it is resumed from its
-    /// cursor.
+    /// The portion of the map that this iterator has finished. The iterator will not read that portion again, even if
+    /// it is resumed from its cursor.
     pub fn passed(&self) -> Passed {
         Passed(self.part())
     }
 
-    /// The part that contains the current position.
+    /// The part of the map that the iterator is currently in. Module `part` explains how a map is divided.
     fn part(&self) -> Part {
         let [root, first, second] = [0, 1, 2].map(|depth| self.frames[..self.depth].get(depth));
         // The index of the child that a frame is visiting. `None` unless that child is a branch.

@@ -21,8 +21,8 @@
 //!
 //! [`Leaves`] builds a large map in bulk when all entries are known in advance.
 //!
-//! Paths and data are also used outside the map, so they live in reference-counted blocks (`shared`). The shortest
-//! blocks have their own allocator (`blocks`).
+//! Paths and data are also used outside the map, so they live in reference-counted blocks (the `shared` module). The
+//! smallest blocks have their own allocator (the `blocks` module).
 //!
 //! **Rules that the tree must follow** (the compiler does not check them):
 //! - Use a version's handle (`Map::share`) only while holding a [`Pin`] of that version.
@@ -87,13 +87,14 @@ pub trait Entry: Clone + Send + Sync + 'static {
         0
     }
 
-    /// Passes all maps nested in this entry to `visit`. Omitted maps are leaked.
+    /// Passes all maps nested in this entry to `visit`. If an implementation omits a map, that map's memory leaks.
     fn nested(&self, visit: &mut Nested<'_>) {
         let _ = visit;
     }
 }
 
-/// One map of one version: a root and a count. Freed by [`Map::clear`], not when dropped.
+/// A map as it is in one version: its root node and its number of entries. Dropping it does not free its nodes;
+/// [`Map::clear`] does.
 pub struct Map<E> {
     root: Slot,
     len: usize,
@@ -172,7 +173,8 @@ impl<E: Entry> Map<E> {
                     digits >>= FANOUT.trailing_zeros();
                 }
                 Child::Bucket(bucket) => {
-                    // SAFETY: as above; a bucket in this map holds leaves of `E`.
+                    // SAFETY: the bucket is reachable from the root, so it is alive and constant while the map is
+                    // borrowed. Its leaves hold entries of type `E`.
                     let found = unsafe { find::<E>(bucket, tag(hash), key) };
                     // SAFETY: as above.
                     return found.map(|(_, leaf)| unsafe { &(*leaf.as_ptr()).entry });
@@ -181,7 +183,8 @@ impl<E: Entry> Map<E> {
                     if slot.extra() != tag(hash) {
                         return None;
                     }
-                    // SAFETY: as above; a leaf in this map is one of `E`.
+                    // SAFETY: the leaf is reachable from this map's root, so it is alive and constant while the map is
+                    // borrowed. Every leaf in this map is a `Leaf<E>`.
                     let entry = unsafe { &(*leaf.cast::<Leaf<E>>().as_ptr()).entry };
                     return entry.matches(key).then_some(entry);
                 }
@@ -258,7 +261,8 @@ impl<E: Entry> Map<E> {
         else {
             return false;
         };
-        // SAFETY: the leaf is in this map, so alive and in no bag. The next step removes the only reference to it.
+        // SAFETY: the leaf is in this map, so it is alive and not yet retired. The next step removes the only reference
+        // to it.
         unsafe { retire_leaf(heap, leaf, 0, part_of::<E>(hash)) };
         let less = match place {
             None => Slot::EMPTY,
@@ -294,7 +298,8 @@ impl<E: Entry> Map<E> {
 
     /// Removes all entries and the contents of their nested maps. Older versions are not affected.
     pub fn clear(&mut self, heap: &mut Heap) {
-        // SAFETY: in this version only the root reaches these nodes, and it is overwritten next.
+        // SAFETY: in the current version, these nodes are reachable only from `self.root`, which the next line
+        // overwrites.
         unsafe { retire_newer::<E>(heap, self.root, 0) };
         *self = Self::new();
     }
@@ -302,8 +307,8 @@ impl<E: Entry> Map<E> {
     /// Rolls this map back to version `to`. `was` is the handle that this map had in that version. Use it together with
     /// [`Heap::rewind`]. The cost is proportional to the number of nodes created since that version.
     pub fn rewind(&mut self, heap: &mut Heap, to: &Pin, was: &Self) {
-        // SAFETY: in this version only this root reaches the nodes newer than `to`. `was` replaces the root next and
-        // cannot reach them.
+        // SAFETY: in the current version, only this root reaches the nodes that are newer than `to`. The next line
+        // replaces the root with that of `was`, which cannot reach those nodes.
         unsafe { retire_newer::<E>(heap, self.root, to.version()) };
         *self = was.share();
     }
@@ -328,7 +333,7 @@ impl<E: Entry> Map<E> {
                 }
                 Child::Leaf(leaf) => {
                     let leaf = leaf.cast::<Leaf<E>>();
-                    // SAFETY: reachable from this map's root, so alive, and a leaf of `E`.
+                    // SAFETY: the node is reachable from this map's root, so it is alive. It is a leaf of `E`.
                     if slot.extra() != tag(hash) || !unsafe { leaf.as_ref() }.entry.matches(key) {
                         return KeyPosition::OtherLeaf(slot);
                     }
@@ -337,7 +342,7 @@ impl<E: Entry> Map<E> {
                 Child::Empty => return KeyPosition::Empty,
             }
         };
-        // SAFETY: as above.
+        // SAFETY: the leaf is reachable from this map's root, so it is alive.
         let own = unsafe { leaf.as_ref() }.version == current;
         if own { KeyPosition::Own(leaf, place) } else { KeyPosition::Shared(leaf, place) }
     }
@@ -357,8 +362,8 @@ impl<E: Entry> Map<E> {
         hash: u64,
     ) -> NonNull<Leaf<E>> {
         let new = heap.new_leaf(entry, hash);
-        // SAFETY: the nodes are in this map, so alive. Each is retired as its only reference is replaced. A bucket is
-        // written only if it is writer-owned.
+        // SAFETY: the nodes are in this map, so they are alive. A node is retired only when its sole reference is
+        // replaced. A bucket is modified only if it is writer-owned.
         unsafe {
             heap.retire(Node::leaf(leaf).in_part(part_of::<E>(hash)));
             match place {
@@ -400,7 +405,8 @@ impl<E: Entry> Map<E> {
     /// with a single bucket that holds them.
     fn put_less(&mut self, heap: &mut Heap, mut trail: Trail, mut new: Slot) {
         while let Some((branch, index)) = trail.pop() {
-            // SAFETY: as in `put`; a joined branch is retired, and its leaves move to the bucket that replaces it.
+            // SAFETY: as in `put`. If a branch is replaced with a bucket, the branch is retired and its leaves move to
+            // that bucket.
             unsafe {
                 let own = branch.as_ref().version == heap.current();
                 let mut slots = branch.as_ref().slots;
@@ -424,10 +430,10 @@ impl<E: Entry> Map<E> {
     /// Adds the leaf of a new key to a bucket. Splits the bucket if it grows too large.
     ///
     /// # Safety
-    /// The trail leads to the bucket.
+    /// `trail` must lead to `bucket`.
     unsafe fn push_to_bucket(&mut self, heap: &mut Heap, trail: Trail, bucket: Bucket, new: Slot, hash: u64) {
-        // SAFETY: the bucket is in this map, so alive. It is written only if it is writer-owned. Otherwise its leaves
-        // move to the node that replaces the only reference to it.
+        // SAFETY: the bucket is in this map, so it is alive. It is modified only if it is writer-owned. Otherwise its
+        // leaves move to a new node, and the only reference to the bucket is redirected to that node.
         unsafe {
             let len = bucket.len();
             let own = bucket.version() == heap.current();
@@ -482,8 +488,8 @@ impl Heap {
         bucket
     }
 
-    /// Removes the leaf at `index` from `bucket`, which has at least two leaves and belongs to the map part `part`.
-    /// Returns the slot that must replace the bucket's slot in its parent.
+    /// Removes the leaf at `index` from `bucket`, which has at least two leaves. `part` identifies the section of the
+    /// map that contains the bucket. Returns the slot that must replace the bucket's slot in its parent.
     ///
     /// # Safety
     /// The bucket is alive and in one of the writer's maps. The caller must replace the bucket with the result.
@@ -552,8 +558,8 @@ impl Heap {
                     leaves[count] = child;
                     count += 1;
                 }
-                // SAFETY: the caller guarantees that the bucket is alive. Its leaves move, so only the bucket is
-                // retired.
+                // SAFETY: the caller guarantees that the bucket is alive. Its leaves stay in use in the joined bucket,
+                // so only the old bucket is retired.
                 Child::Bucket(bucket) => unsafe {
                     let slots = bucket.slots();
                     leaves[count..count + slots.len()].copy_from_slice(slots);
@@ -577,7 +583,7 @@ impl Heap {
 pub struct Nested<'a>(Visit<'a>);
 
 enum Visit<'a> {
-    /// Retire the nodes newer than this version.
+    /// Retires the nodes that were created after the given version number.
     Retire(&'a mut Heap, u64),
     Count(&'a mut usize),
 }
@@ -605,16 +611,16 @@ fn refuse_nested<E: Entry>(old: &E) {
 /// node at `slot` itself and the nodes of nested maps.
 ///
 /// # Safety
-/// The nodes of the subtree are alive, hold entries of `E`, and are in no bag. After the call, no root of the current
-/// version may reach a node that the call has retired.
+/// The nodes of the subtree are alive, hold entries of `E`, and are in no garbage list (bag) of the heap. After the
+/// call, no root of the current version may reach a node that the call has retired.
 unsafe fn retire_newer<E: Entry>(heap: &mut Heap, slot: Slot, newer_than: u64) {
-    // SAFETY (all blocks below): children are retired before their parent, which may be freed at once. Skipping an old
-    // node misses no newer descendant, because parents are never older than their children.
+    // SAFETY (all blocks below): a retired node may be freed immediately, so children are retired before their parent.
+    // The subtree of an old node can be skipped, because a child is never newer than its parent.
     match slot.child() {
         Child::Empty => {}
         Child::Leaf(leaf) => {
             let leaf = leaf.cast::<Leaf<E>>();
-            // SAFETY: see above.
+            // SAFETY: the caller guarantees that the leaf is alive and holds an `E`.
             unsafe {
                 if leaf.as_ref().version > newer_than {
                     retire_leaf(heap, leaf, newer_than, Part::LAST);
@@ -622,7 +628,7 @@ unsafe fn retire_newer<E: Entry>(heap: &mut Heap, slot: Slot, newer_than: u64) {
             }
         }
         Child::Bucket(bucket) => {
-            // SAFETY: see above.
+            // SAFETY: see the comment at the start of this function.
             unsafe {
                 if bucket.version() > newer_than {
                     bucket.slots().iter().for_each(|&slot| retire_newer::<E>(heap, slot, newer_than));
@@ -648,7 +654,7 @@ unsafe fn retire_newer<E: Entry>(heap: &mut Heap, slot: Slot, newer_than: u64) {
 /// # Safety
 /// As for [`retire_newer`].
 unsafe fn retire_leaf<E: Entry>(heap: &mut Heap, leaf: NonNull<Leaf<E>>, newer_than: u64, part: Part) {
-    // SAFETY: alive and not yet in a bag, by this function's contract.
+    // SAFETY: the leaf is alive and not yet retired, by this function's contract.
     unsafe {
         leaf.as_ref().entry.nested(&mut Nested(Visit::Retire(heap, newer_than)));
         heap.retire(Node::leaf(leaf).in_part(part));

@@ -13,8 +13,9 @@
 //!   leaf     version | entry
 //! ```
 //!
-//! Every node begins with the version that created it. Only the writer modifies a node, and only until that version is
-//! cut. A parent is never older than its child, because changing a child rewrites its ancestors.
+//! Every node begins with the number of the version that created it. Only the writer modifies a node, and only until
+//! `Heap::cut` ends that version. A parent is never older than its child, because changing a child rewrites its
+//! ancestors.
 //!
 //! A slot has 48 bits for the address. That is enough, because user-space addresses fit in 47 bits on x86-64 and 48 on
 //! AArch64. A program can ask mmap for higher addresses, but allocators do not. [`Slot::new`] checks the address of
@@ -112,7 +113,7 @@ impl Slot {
     /// # Safety
     /// The bucket is alive.
     pub(super) unsafe fn bucket(bucket: Bucket) -> Self {
-        // SAFETY: alive, by this function's contract.
+        // SAFETY: the caller guarantees that the bucket is alive.
         let len = unsafe { bucket.len() };
         Self::new(bucket.0.as_ptr().cast(), BUCKET, u16::try_from(len).unwrap_or(u16::MAX))
     }
@@ -133,7 +134,7 @@ impl Slot {
         }
     }
 
-    /// The tag if the slot points to a leaf, or the length if it points to a bucket.
+    /// The slot's upper 16 bits. For a leaf, they are 16 bits of the key's hash. For a bucket, they are its length.
     #[inline(always)]
     pub(super) fn extra(self) -> u16 {
         (self.0.addr() >> TAG_SHIFT) as u16
@@ -163,7 +164,7 @@ impl Slot {
     }
 }
 
-/// An inner node with a child for each value of four bits.
+/// An inner node of the trie. Four bits of a key's hash select one of its 16 child slots.
 #[repr(C)]
 pub(super) struct Branch {
     pub(super) version: u64,
@@ -186,7 +187,8 @@ struct BucketHead {
     cap: u32,
 }
 
-/// A small unordered set of leaves. Points to the header, which the slots follow.
+/// A small unordered set of leaves. The pointer addresses the bucket's header, and the slots come after the header in
+/// memory.
 #[derive(Clone, Copy)]
 pub(super) struct Bucket(NonNull<BucketHead>);
 
@@ -196,11 +198,11 @@ impl Bucket {
     /// 16 bytes for a child name, and each bucket size can be divided into such leaves without a remainder.
     pub(super) fn allocate(pool: &mut Pool, version: u64, cap: usize) -> Self {
         const CAPS: [usize; 7] = [2, 6, 13, 17, 21, 25, BUCKET_SPLIT];
-        // Only hash collisions need larger buckets.
+        // A bucket exceeds the largest of these sizes only if the hashes of its keys collide.
         let cap = CAPS.into_iter().find(|&fits| cap <= fits).unwrap_or_else(|| cap.next_multiple_of(BUCKET_SPLIT));
         let cap = u32::try_from(cap).expect("a bucket has fewer than 2^32 colliding keys");
         let node = pool.allocate(Self::layout(cap)).cast::<BucketHead>();
-        // SAFETY: fresh memory of a layout that begins with the head.
+        // SAFETY: `node` points to newly allocated memory whose layout begins with a `BucketHead`.
         unsafe { node.write(BucketHead { version, len: 0, cap }) };
         Self(node)
     }
@@ -217,14 +219,15 @@ impl Bucket {
         self.0.cast()
     }
 
-    // All methods below require a live bucket. Reads cannot race: only the writer modifies a node, and only before its
-    // version is cut and shared.
+    // All methods below require a live bucket. Reads cannot race with writes: only the writer modifies a node, and only
+    // before the node's version is shared with readers.
 
     /// # Safety
-    /// The bucket is alive.
+    /// The bucket must not have been freed.
     #[inline(always)]
     pub(super) unsafe fn version(self) -> u64 {
-        // SAFETY: alive, by this function's contract; see the note above.
+        // SAFETY: the caller guarantees that the bucket is alive. The read cannot race, because the writer modifies a
+        // node only before it is shared.
         unsafe { (*self.0.as_ptr()).version }
     }
 
@@ -232,14 +235,16 @@ impl Bucket {
     /// The bucket is alive.
     #[inline(always)]
     pub(super) unsafe fn len(self) -> usize {
-        // SAFETY: alive, by this function's contract; see the note above.
+        // SAFETY: the caller guarantees that the bucket is alive. The read cannot race, because shared nodes are never
+        // modified.
         unsafe { (*self.0.as_ptr()).len as usize }
     }
 
     /// # Safety
     /// The bucket is alive.
     pub(super) unsafe fn is_full(self) -> bool {
-        // SAFETY: alive, by this function's contract; see the note above.
+        // SAFETY: the caller guarantees that the bucket is alive. The reads cannot race, because a shared node is never
+        // modified.
         unsafe { (*self.0.as_ptr()).len == (*self.0.as_ptr()).cap }
     }
 
@@ -255,14 +260,15 @@ impl Bucket {
     /// The bucket is alive, and is neither freed nor written as long as the result is used.
     #[inline(always)]
     pub(super) unsafe fn slots<'a>(self) -> &'a [Slot] {
-        // SAFETY: `len` initialized slots follow the header; alive and constant by this function's contract.
+        // SAFETY: `len` initialized slots follow the header. The caller guarantees that the bucket stays alive and
+        // unchanged.
         unsafe { std::slice::from_raw_parts(self.first(), self.len()) }
     }
 
     /// # Safety
     /// The bucket is alive, writer-owned (of the current version), and not full.
     pub(super) unsafe fn push(self, slot: Slot) {
-        // SAFETY: writer-owned, so there are no readers; `len < cap`, so the slot is inside the allocation.
+        // SAFETY: the bucket is writer-owned, so it has no readers. `len < cap`, so the slot is inside the allocation.
         unsafe {
             let head = self.0.as_ptr();
             debug_assert!((*head).len < (*head).cap);
@@ -272,9 +278,10 @@ impl Bucket {
     }
 
     /// # Safety
-    /// The bucket is alive, writer-owned, and longer than `index`.
+    /// The bucket must be alive and writer-owned, and `index` must be less than its length.
     pub(super) unsafe fn set(self, index: usize, slot: Slot) {
-        // SAFETY: writer-owned, so there are no readers; inside the allocation by this function's contract.
+        // SAFETY: the bucket is writer-owned, so it has no readers. This function's contract guarantees that `index` is
+        // inside the allocation.
         unsafe {
             debug_assert!(index < self.len());
             self.first().add(index).write(slot);
@@ -282,9 +289,10 @@ impl Bucket {
     }
 
     /// # Safety
-    /// The bucket is alive, writer-owned, and longer than `index`.
+    /// The bucket must be alive and owned by the writer, and `index` must be less than its length.
     pub(super) unsafe fn swap_remove(self, index: usize) {
-        // SAFETY: writer-owned, so there are no readers; both slots exist, by this function's contract.
+        // SAFETY: by this function's contract, the writer owns the bucket, so it has no readers. The contract also
+        // guarantees that slot `index` and the last slot exist.
         unsafe {
             let last = self.len() - 1;
             debug_assert!(index <= last);
@@ -294,7 +302,7 @@ impl Bucket {
     }
 }
 
-/// An entry and the version that made it.
+/// An entry, and the number of the version in which this leaf was created.
 #[repr(C)]
 pub(super) struct Leaf<E> {
     pub(super) version: u64,
@@ -305,7 +313,7 @@ impl<E> Leaf<E> {
     pub(super) fn allocate(pool: &mut Pool, version: u64, entry: E) -> NonNull<Self> {
         const { assert!(align_of::<Self>() > KIND_MASK && align_of::<Self>() <= 16) };
         let node = pool.allocate(Layout::new::<Self>()).cast::<Self>();
-        // SAFETY: fresh memory of this layout.
+        // SAFETY: `node` points to newly allocated memory with the layout of `Self`.
         unsafe { node.write(Self { version, entry }) };
         node
     }
@@ -322,7 +330,7 @@ impl Kind {
     const BRANCH: &'static Self = &Self { layout: |_| Layout::new::<Branch>(), drop: None };
 
     const BUCKET: &'static Self = &Self {
-        // SAFETY: by the contract of `Node`, called with a bucket that is alive. `cap` never changes.
+        // SAFETY: the contract of `Node` guarantees that `node` is a live bucket. `cap` never changes.
         layout: |node| Bucket::layout(unsafe { node.cast::<BucketHead>().as_ref() }.cap),
         drop: None,
     };
@@ -340,14 +348,14 @@ impl Kind {
     }
 }
 
-/// A type-erased node, as stored in bags.
+/// A type-erased node, as stored in the heap's bags (lists of retired nodes).
 ///
 /// Invariant: `address` points to a live node of the given `kind`.
 #[derive(Clone, Copy)]
 pub(super) struct Node {
-    /// The node's address. The upper bits also record which part of the map the node belongs to (see the `part`
-    /// module). They hold `Part::LAST` minus the part's number, so an unmodified address means the last part, which is
-    /// the default. [`Slot::new`] has checked that the address itself does not use these bits.
+    /// The node's address. Its upper bits also record which part of the map the node belongs to (see the `part`
+    /// module). [`Slot::new`] has checked that the address itself does not use these bits. They hold `Part::LAST` minus
+    /// the part's number. So a plain address, in which these bits are zero, means the default part, `Part::LAST`.
     address: NonNull<u8>,
     kind: &'static Kind,
 }
@@ -357,7 +365,7 @@ const PART_SHIFT: u32 = usize::BITS - u8::BITS;
 // SAFETY: a `Node` owns its node, as a Box would: branches and buckets are plain words, and leaves hold an `Entry`, which
 // is Send.
 unsafe impl Send for Node {}
-// SAFETY: through a shared `Node` one can only read the version and the size, which are constant.
+// SAFETY: a `&Node` gives access only to the node's version and size, which never change.
 unsafe impl Sync for Node {}
 
 impl Node {
@@ -365,7 +373,8 @@ impl Node {
         Self { address: branch.cast(), kind: Kind::BRANCH }
     }
 
-    /// Assigns the node to a part. The default is the last part.
+    /// Assigns the node to a part of the map (see the `part` module). Without this call, a node belongs to the last
+    /// part.
     #[inline(always)]
     pub(super) fn in_part(self, part: Part) -> Self {
         let behind = usize::from(Part::LAST.0 - part.0) << PART_SHIFT;
@@ -392,7 +401,7 @@ impl Node {
 
     /// The version that created the node.
     pub(super) fn version(self) -> u64 {
-        // SAFETY: alive by the type's invariant; every node begins with its version (repr(C)).
+        // SAFETY: the type's invariant guarantees that the node is alive. Every node begins with its version (repr(C)).
         unsafe { self.address().cast::<u64>().read() }
     }
 
@@ -402,7 +411,7 @@ impl Node {
         unsafe { (self.kind.layout)(self.address()) }.size()
     }
 
-    /// Frees the node (a leaf's entry is dropped), but nothing below it.
+    /// Frees this node, but not the nodes below it. If the node is a leaf, its entry is dropped.
     ///
     /// # Safety
     /// The node's memory came from `pool`. No reader and no other `Node` uses the node now or later.

@@ -48,15 +48,16 @@ impl Part {
         Self((hash as u8).rotate_left(4))
     }
 
-    /// The part of a branch or bucket directly below the root, at index `first`. A walk needs this node until it has
-    /// visited everything below the node. The node therefore belongs to the last part whose first digit is `first`.
+    /// Returns the part that holds the root's child at index `first`, if that child is a branch or bucket. A walk needs
+    /// the child until it has visited everything below it. The child therefore belongs to the last part whose first
+    /// digit is `first`.
     #[inline(always)]
     pub(super) fn below(first: usize) -> Self {
         Self::at(first, FANOUT - 1)
     }
 
-    /// The part of a branch or bucket two or more levels below the root. `first` and `second` are the child indexes at
-    /// the first two levels of the path to that node.
+    /// Returns the `Part` to which a branch or bucket belongs, if that node is two or more levels below the root.
+    /// `first` and `second` are the first two child indexes on the path from the root to that node.
     #[inline(always)]
     pub(super) fn at(first: usize, second: usize) -> Self {
         Self((first * FANOUT + second) as u8)

@@ -23,7 +23,7 @@ use super::fanout::BRANCH_LEN;
 /// The size of the largest node that the pool serves. Larger nodes come from the system allocator. Examples are buckets
 /// of colliding keys and entries of several kilobytes.
 const POOLED_MAX: usize = if cfg!(zoo_map_unpooled) { 0 } else { (u64::BITS as usize - 1) * STEP };
-/// Sizes are multiples of a word.
+/// Allocation sizes are multiples of this step, which is one machine word.
 const STEP: usize = size_of::<usize>();
 const CLASSES: usize = POOLED_MAX / STEP + 1;
 /// The minimum size of a chunk. The more memory the pool has, the larger its next chunk is, up to `CHUNK_LEN_MAX`. A
@@ -61,7 +61,7 @@ pub(super) struct Pool {
 
 // SAFETY: a pool owns its chunks and the free nodes in them, which are plain memory.
 unsafe impl Send for Pool {}
-// SAFETY: no method takes `&self`.
+// SAFETY: no method takes `&self`, so a shared reference gives no access to the pool's memory.
 unsafe impl Sync for Pool {}
 
 impl Pool {
@@ -129,7 +129,7 @@ impl Pool {
             // SAFETY: `class * STEP` bytes were handed out, and nobody uses them.
             unsafe { node.write_bytes(0x55, class * STEP) };
         }
-        // SAFETY: it was allocated with `class` steps and is unused, by this function's contract.
+        // SAFETY: by this function's contract, `node` is unused and was allocated with `class * STEP` bytes.
         unsafe { self.push(node, class) };
     }
 
@@ -146,11 +146,12 @@ impl Pool {
     /// Puts a block into the free list of its length.
     ///
     /// # Safety
-    /// The block is `class` steps long (at least one), aligned to a step, in a chunk of this pool, and unused.
+    /// The block must be unused and lie in a chunk of this pool. It must be aligned to `STEP` and be `class * STEP`
+    /// bytes long, with `class` at least 1.
     #[inline(always)]
     unsafe fn push(&mut self, block: NonNull<u8>, class: usize) {
         let node = block.cast::<Free>();
-        // SAFETY: unused, at least one word long, and word-aligned, by this function's contract.
+        // SAFETY: the caller guarantees that the block is unused, at least one word long, and word-aligned.
         unsafe { node.write(Free { next: self.free[class] }) };
         self.free[class] = node.as_ptr();
         self.non_empty |= 1 << class;
@@ -188,7 +189,8 @@ impl Pool {
             }
         }
         self.non_empty |= other.non_empty;
-        // Keep only remainders large enough for any node: `allocate` assumes that its node fits after `add_chunk`.
+        // Keep the unused end of a chunk only if any node fits in it. `add_chunk` reuses these ends, and `allocate`
+        // then assumes that its node fits.
         let rests = [(NonNull::new(other.rest), other.rest_len)];
         let rests = rests.into_iter().filter_map(|(rest, len)| Some((rest?, len))).chain(other.other_rests.drain(..));
         self.other_rests.extend(rests.filter(|&(_, len)| len >= POOLED_MAX.max(STEP)));
@@ -247,7 +249,7 @@ mod tests {
             // SAFETY: from this pool with this layout, and not used again.
             unsafe { pool.free(block, layout(272)) };
         }
-        // Each freed block of 34 steps splits into 11 blocks of 3 steps, with 1 step left over.
+        // Each freed block of 272 bytes splits into 11 blocks of 24 bytes, with 8 bytes left over.
         let mut small: Vec<_> = (0..11_000).map(|_| pool.allocate(layout(24)).addr().get()).collect();
         assert_eq!((pool.chunks_len, pool.rest), taken, "fresh memory was taken");
         small.sort_unstable();
@@ -272,7 +274,7 @@ mod tests {
                 // SAFETY: the block is still allocated and fully initialized.
                 let bytes = unsafe { std::slice::from_raw_parts(block.as_ptr(), layout.size()) };
                 assert!(bytes.iter().all(|&byte| byte == mark), "another block was written over this one");
-                // SAFETY: from this pool with this layout, and not used again.
+                // SAFETY: the block was allocated from this pool with this layout, and is not used again.
                 unsafe { pool.free(block, layout) };
             }
         }
@@ -295,7 +297,7 @@ mod tests {
             assert!(bytes.iter().all(|&byte| byte == mark), "another block was written over this one");
         }
         for (block, layout, _) in held {
-            // SAFETY: from this pool with this layout, and not used again.
+            // SAFETY: the block was allocated from this pool with this layout, and is not used again.
             unsafe { pool.free(block, layout) };
         }
     }

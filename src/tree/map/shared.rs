@@ -45,7 +45,7 @@ const _: () = assert!(size_of::<Option<SharedBytes>>() == 12);
 
 // SAFETY: threads share only the immutable bytes and the atomic count.
 unsafe impl Send for SharedBytes {}
-// SAFETY: as above.
+// SAFETY: shared references give access only to the immutable bytes and the atomic count.
 unsafe impl Sync for SharedBytes {}
 
 impl SharedBytes {
@@ -57,7 +57,7 @@ impl SharedBytes {
         let layout = Self::layout(len);
         // The layout includes the count, so its size is not zero.
         let block = blocks::allocate(layout);
-        // SAFETY: the fresh block is aligned for the count and has space for it and `len` more bytes.
+        // SAFETY: the new block is aligned for `Count`, and is large enough for one `Count` plus `len` bytes.
         unsafe {
             block.cast::<Count>().write(Count::new(1));
             let bytes = block.add(COUNT_LEN);
@@ -87,8 +87,8 @@ impl SharedBytes {
         if self.count().is_some_and(|count| count.load(Ordering::Acquire) != 1) {
             return None;
         }
-        // SAFETY: the bytes are initialized. The result borrows the only owner exclusively, which prevents reads and
-        // clones.
+        // SAFETY: the bytes are initialized. `self` is their only owner, and the result borrows it exclusively. So
+        // nothing else can read or clone them.
         Some(unsafe { NonNull::slice_from_raw_parts(self.bytes, self.len as usize).as_mut() })
     }
 }
@@ -147,9 +147,9 @@ impl fmt::Debug for SharedBytes {
 /// module documentation.
 pub struct SharedStr(NonNull<u8>);
 
-// SAFETY: this is a `SharedBytes` internally, so the same reasoning applies.
+// SAFETY: a `SharedStr` is a `SharedBytes` internally. Threads share only its immutable bytes and its atomic count.
 unsafe impl Send for SharedStr {}
-// SAFETY: as above.
+// SAFETY: this is a `SharedBytes` internally, and `SharedBytes` is `Sync`.
 unsafe impl Sync for SharedStr {}
 
 impl SharedStr {
@@ -195,7 +195,8 @@ impl Deref for SharedStr {
     #[inline]
     fn deref(&self) -> &str {
         let (at, len) = self.place();
-        // SAFETY: by the invariant, this range holds the text, which is immutable while it has an owner.
+        // SAFETY: `place` returns the range of the text, which was copied from a `str`. The text is immutable while it
+        // has an owner.
         unsafe { std::str::from_utf8_unchecked(NonNull::slice_from_raw_parts(self.0.add(at), len).as_ref()) }
     }
 }

@@ -1,5 +1,5 @@
 //! Compares the map with a model under random edits, while versions are held and dropped at random. Every held version
-//! must keep its contents. After each reclaim, the live nodes must equal the reachable ones.
+//! must keep its contents. Each time memory is reclaimed, only the reachable nodes may remain allocated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -235,7 +235,7 @@ struct Held<const HASH: u8> {
     model: Model,
 }
 
-/// The writer's state, its model, and the pinned versions.
+/// The writer's map and heap, a model of the map's expected contents, and the versions that are kept alive for reading.
 struct World<const HASH: u8> {
     heap: Heap,
     map: Map<Item<HASH>>,
@@ -267,7 +267,7 @@ impl<const HASH: u8> World<HASH> {
         let some_name = self.random.below(80);
         match self.random.below(10) {
             0..3 => {
-                // Insert refuses to replace an entry with nested maps.
+                // Skip an entry whose nested maps are not empty, because `insert` would panic when replacing it.
                 if self.model.get(&path).is_none_or(|(_, names)| names.is_empty()) {
                     let replaced = self.map.insert(&mut self.heap, item(&self.count, &path, value));
                     assert_eq!(self.model.insert(path, (value, BTreeSet::new())).is_some(), replaced);
@@ -316,7 +316,7 @@ impl<const HASH: u8> World<HASH> {
     fn rewind(&mut self, to: usize, keep_newer: bool) {
         let newer = self.held.split_off(to + 1);
         if keep_newer {
-            // The newer versions stay pinned, but are never a rewind target again.
+            // Keep the newer versions alive, but never rewind to them later.
             self.abandoned.extend(newer.into_iter().map(|held| held.pin));
         }
         let held = &self.held[to];
@@ -473,8 +473,8 @@ fn edits_within_a_version_copy_each_node_once() {
     world.end();
 }
 
-/// An old snapshot retains its own nodes, but not nodes that were both created and retired after it. This is the reason
-/// why each version has its own bag.
+/// An old snapshot retains its own nodes, but not nodes that were both created and retired after it. This is why each
+/// version has its own list of retired nodes (its bag).
 #[test]
 fn an_old_version_does_not_retain_nodes_of_later_versions() {
     let mut world = World::<GOOD>::new(3);
@@ -693,7 +693,7 @@ fn insert_refuses_to_replace_an_entry_with_nested_maps() {
     world.end();
 }
 
-/// The newest version, its pin, and the sum of its checksums.
+/// The newest version of the map, the `Pin` that keeps it alive, and the sum of its items' checksums.
 type Newest = (Map<Item<GOOD>>, Pin, u64);
 
 /// Locks the mutex by spinning on `try_lock`. A blocking `lock` would run code in std that the thread sanitizer does
@@ -732,14 +732,16 @@ fn check_versions(reader: u64, seed: u64, newest: &Mutex<Newest>, done: &AtomicB
         assert_eq!(entries, map.len());
         assert_eq!(seen, sum, "a version changed under its reader");
         walks += 1;
-        // Dropping the pin lets the writer free the nodes. Only the pin's count orders our reads before that free.
+        // `pin` keeps this version's nodes alive, so the writer may free them after this drop. Only the reference count
+        // of `pin` orders our reads before the writer frees the nodes.
         drop(pin);
         thread::yield_now();
     }
     walks
 }
 
-/// Readers on other threads check whole versions while the writer edits, cuts and frees.
+/// Readers on other threads check whole versions while the writer edits the map, creates new versions and frees old
+/// nodes.
 #[test]
 fn readers_on_other_threads() {
     const READERS: usize = 3;

@@ -1,5 +1,5 @@
-//! A tree loaded in parts equals the tree that transactions built, for any split into parts. It also behaves the same
-//! afterwards.
+//! Tests that a tree that is loaded in parts equals the tree that transactions built, however it is split. Both trees
+//! must also behave the same afterwards.
 
 use super::rules::World;
 use super::*;
@@ -132,7 +132,7 @@ fn loading_in_parts_yields_the_same_tree() {
     }
 }
 
-/// Copies a view through a loader, in the order of `paths`.
+/// Builds a copy of `view` with a `Loader`, adding the znodes in the order of `paths`.
 fn reload(view: &View, paths: &[&str]) -> Result<Tree, LoadError> {
     let mut loader = Loader::new(Options { hash_seed: 99, ..OPTIONS });
     loader.insert_acl(&AclList::from_entries([].iter()));

@@ -1,5 +1,5 @@
 //! Compares the tree with a simple model under random transactions. The model is a sorted map from path to znode, with
-//! the rules of Apache's `DataTree`. The test also compares older versions, rewinds the newest state, and regularly
+//! the rules of Apache's `DataTree`. The test also compares older versions, rolls back the newest state, and regularly
 //! recounts all derived totals.
 
 use super::*;
@@ -286,7 +286,7 @@ struct Held {
     version: Version,
     model: Model,
     cut_at: u64,
-    /// The tree was rewound to an older version than this one.
+    /// Whether the tree has been rewound to a version older than this one.
     is_left_behind: bool,
 }
 

@@ -117,7 +117,7 @@ fn each_znode_matches_the_state_read_from_apache() {
     let count = |name: &str| counts[name].parse::<usize>().expect("a number");
     assert_eq!(count("zk_znode_count"), view.node_count());
     assert_eq!(count("zk_ephemerals_count"), view.ephemeral_count());
-    // Apache's reported data size omits the growth of the text in a quota's stats znode, until the server restarts.
+    // When the text in a quota's stats znode grows, Apache does not count the extra bytes until it restarts.
     let usage = view.znode("/zookeeper/quota/a/zookeeper_stats").and_then(Znode::data).expect("a quota's usage");
     let grown = usage.len() - b"count=1,bytes=1".len();
     assert_eq!((count("zk_approximate_data_size") + grown) as u64, view.approximate_data_size());
@@ -128,8 +128,8 @@ fn each_znode_matches_the_state_read_from_apache() {
     assert!(hash.len() >= 2);
 }
 
-/// Apache's snapshots are fuzzy, so it replays transactions that have already taken effect. Replaying any suffix of the
-/// log over the final state must yield that state again.
+/// Apache's snapshots are fuzzy, so Apache's recovery replays transactions that have already taken effect. Replaying
+/// any suffix of the log over the final state must therefore yield that state again.
 #[test]
 fn a_replay_over_a_later_state_yields_the_same_tree() {
     let records = records();

@@ -493,7 +493,7 @@ fn nodes_retained_by_a_snapshot_are_freed_incrementally() {
 }
 
 /// These types are passed between threads. The tree goes to the replica, versions go to the shards and the log, and
-/// decoded parts go to the loader.
+/// decoded pieces of a snapshot go to the loader.
 #[test]
 fn types_that_cross_threads_are_send_or_sync() {
     fn sent<T: Send>() {}

@@ -1,4 +1,4 @@
-//! The totals of subtrees, and the work that they save.
+//! Tests of the totals that the tree keeps for each subtree, so that requests need not count its znodes.
 
 use super::super::subtrees::LARGE;
 use super::*;

@@ -1,4 +1,4 @@
-//! Tests which tree states can be successors of others.
+//! Tests the check for data that would be lost if one tree state replaced another.
 
 use super::rules::World;
 use super::*;

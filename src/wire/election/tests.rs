@@ -13,8 +13,8 @@ mod captured {
     /// observer 4.
     pub(super) const LOOKING: &str =
         "00000000000000000000000100000000000000000000000000000001000000000000000000000002000000b2";
-    /// Server 1's notification after it adopted server 2's better vote and its election round, 7. Server 1 sent the
-    /// same bytes again when server 2 later sent a vote of round 3.
+    /// Server 1's notification after it adopted server 2's better vote and moved to server 2's round, which was 7.
+    /// Server 1 sent the same bytes again when server 2 later sent a vote of round 3.
     pub(super) const ROUND_7: &str =
         "00000000000000000000000200000000000000000000000000000007000000000000000000000002000000b2";
     /// Server 1 had elected server 2 in round 20. This is its reply to a LOOKING notification from server 2.
@@ -91,7 +91,8 @@ fn hello_bytes(version: i64, server: i64, text: &str) -> Vec<u8> {
     bytes
 }
 
-/// ZOOKEEPER-3720: the server sends V1 unless several addresses are configured, and it accepts all forms.
+/// The server sends the V1 form of the handshake unless several addresses are configured. It accepts all forms
+/// (ZOOKEEPER-3720).
 #[test]
 fn handshake_forms_3720() {
     let read = |bytes: &[u8]| Hello::read(bytes).unwrap().unwrap().0;

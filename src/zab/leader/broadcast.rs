@@ -13,7 +13,8 @@ use crate::wire::quorum::{PacketType, QuorumPacket, withheld};
 use crate::zab::follows;
 
 /// Maximum number of moved sessions in one ping. A ping lists the sessions that have moved from the learner to another
-/// server. A session that does not fit is listed after the learner next reports activity for it.
+/// server. A session that does not fit is listed in a later ping, once the learner reports activity for that session
+/// again.
 const MOVED_MAX: usize = 4096;
 
 /// An uncommitted proposal.
@@ -21,31 +22,33 @@ const MOVED_MAX: usize = 4096;
 pub(super) struct Proposal {
     pub(super) zxid: Zxid,
     pub(super) record: Bytes,
-    /// See [`Leader::propose`].
+    /// Whether this is the last record of a batch. See [`Leader::propose`].
     ends_batch: bool,
 }
-/// Maximum number of pending syncs. A learner whose sync exceeds the limit is disconnected.
+/// Maximum number of unanswered `sync` requests. A learner that forwards one beyond this limit is disconnected.
 const SYNCS_MAX: usize = 1 << 18;
 
-/// A sync that is not yet answered.
+/// A client's `sync` request that is not yet answered.
 #[derive(Debug)]
 pub(super) struct PendingSync {
     /// The requesting learner, or `None` for this server's own clients.
     pub(super) link: Option<LinkId>,
     /// The sync waits until this zxid is committed.
     after: Zxid,
-    /// The first ping round that starts after the sync arrived. The sync waits until a quorum answers that round.
+    /// The first round of pings that starts after the `sync` request arrived. The request waits until a quorum has
+    /// answered those pings.
     round: u64,
 }
 
 impl Leader {
-    /// Whether the uncommitted proposals are below [`OUTSTANDING_MAX`] and [`OUTSTANDING_BYTES_MAX`]. If not, the
-    /// caller should stop proposing, because the leader steps down at twice these limits.
+    /// Whether the number and total size of the uncommitted proposals are below [`OUTSTANDING_MAX`] and
+    /// [`OUTSTANDING_BYTES_MAX`]. If not, the caller should stop proposing, because the leader steps down at twice
+    /// these limits.
     pub fn has_room(&self) -> bool {
         self.outstanding.len() < OUTSTANDING_MAX && self.outstanding_bytes < OUTSTANDING_BYTES_MAX
     }
 
-    /// Proposals that wait for a quorum.
+    /// The number of proposals that wait for a quorum.
     pub fn outstanding(&self) -> usize {
         self.outstanding.len()
     }
@@ -55,9 +58,8 @@ impl Leader {
     /// At the last zxid of the epoch, the leader steps down instead of proposing (ZOOKEEPER-1277). The caller then
     /// drops this transaction and all other uncommitted ones.
     ///
-    /// `ends_batch` marks the last record of a batch, and a commit always ends at such a record. The reason is that a
-    /// learner may need a snapshot of the committed state, and the caller keeps versions of its state only at the ends
-    /// of batches.
+    /// `ends_batch` marks the last record of a batch. The leader commits only whole batches, because a learner may need
+    /// a snapshot of the committed state. The caller can provide such a snapshot only for the end of a batch.
     ///
     /// # Panics
     /// If the leader is not established, or the zxid is not the next one.
@@ -92,7 +94,7 @@ impl Leader {
         self.outstanding.push_back(Proposal { zxid, record, ends_batch });
     }
 
-    /// Reports that the leader's own log is durable up to `through`.
+    /// Call this when the leader's own log is durable up to the zxid `through`.
     pub fn durable(&mut self, through: Zxid) {
         self.durable = self.durable.max(through);
         self.acks_changed = true;
@@ -112,7 +114,8 @@ impl Leader {
         }
     }
 
-    /// Commits, strictly in order, the proposals that a quorum of every configuration has acknowledged.
+    /// Commits, strictly in order, the proposals that a quorum has acknowledged. If several configurations apply to a
+    /// proposal, it needs a quorum in each of them.
     pub(super) fn commit_what_a_quorum_holds(&mut self) {
         if self.phase != LeaderPhase::Established {
             return;
@@ -128,7 +131,8 @@ impl Leader {
         self.answer_questions();
     }
 
-    /// Commits the acknowledged proposals, but stops after a reconfiguration. Returns whether it committed one.
+    /// Commits the acknowledged proposals, but stops after a reconfiguration. Returns whether it committed a
+    /// reconfiguration.
     fn commit_up_to_a_reconfiguration(&mut self) -> bool {
         let mut acks = vec![(self.durable, self.options.my_id)];
         acks.extend(self.links.values().filter(|link| link.has_joined()).map(|link| (link.acked, link.server)));
@@ -208,9 +212,9 @@ impl Leader {
         (1..=servers.len()).find(|count| is_quorum(&servers[..*count])).map(|count| reached[count - 1].0)
     }
 
-    /// Queues a client's sync. `after` is the last transaction created before the sync, even if not yet proposed. The
-    /// answer is a SYNC packet for a learner, or [`LeaderAction::SyncDone`] for this server. Each server gets its
-    /// answers in order.
+    /// Queues a client's sync. `after` is the last transaction created before the sync, even if it is not proposed yet.
+    /// If the sync came from a learner, the answer is a SYNC packet. If it came from this server, the answer is
+    /// [`LeaderAction::SyncDone`]. Each server gets its answers in order.
     pub fn sync_request(&mut self, link: Option<LinkId>, after: Zxid) {
         if self.phase != LeaderPhase::Established || link.is_some_and(|link| !self.links.contains_key(&link)) {
             return;
@@ -220,7 +224,7 @@ impl Leader {
         {
             return self.close(link, format!("more than {SYNCS_MAX} pending sync requests"));
         }
-        // The current round may have been answered before the sync arrived, so wait for the next.
+        // Followers may have answered the current round of pings before the sync arrived, so wait for the next round.
         let round = self.ping_round + 1;
         self.syncs.push_back(PendingSync { link, after, round });
         if self.confirmed_round == self.ping_round {
@@ -246,8 +250,8 @@ impl Leader {
         self.links.get(&link).is_some_and(|link| self.ending_in_steps.contains(&link.server))
     }
 
-    /// Whether all other voters are known to support closing a session in several transactions. They all matter,
-    /// because any of them may become the next leader.
+    /// Whether all other voters are known to support closing a session in several transactions. A quorum is not enough,
+    /// because any voter may become the next leader.
     pub fn may_end_in_steps(&self) -> bool {
         let voters = self.options.membership.participants().map(|member| member.id);
         voters.filter(|id| *id != self.options.my_id).all(|id| self.ending_in_steps.contains(&id))
@@ -275,9 +279,9 @@ impl Leader {
         }
     }
 
-    /// Handles a learner that still reports activity for a session that has moved to another server. The notice of the
-    /// move goes out with the next regular ping. An Apache learner ignores the notice and keeps the connection open, so
-    /// pinging at once would cause a ping for every request of that client.
+    /// Handles a learner that still reports activity for a session that has moved to another server. The leader tells
+    /// the learner about the move in the next regular ping. It does not ping at once, because an Apache learner ignores
+    /// the notice and keeps the client's connection open. Every request of that client would then cause a ping.
     pub fn still_elsewhere(&mut self, link: LinkId, session: SessionId) {
         if let Some(link) = self.links.get_mut(&link).filter(|link| link.moved.len() < MOVED_MAX) {
             link.moved.push(session);

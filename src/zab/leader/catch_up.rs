@@ -1,5 +1,5 @@
-//! Sends a learner the records committed since its synchronization began, at the pace of its connection, until
-//! NEWLEADER.
+//! Lets a learner catch up before NEWLEADER. The leader sends it the records that were committed since its
+//! synchronization began, only as fast as the connection allows.
 //!
 //! Clients keep writing while a learner receives and installs a snapshot. Queuing that live traffic would fill the
 //! leader's memory. So the learner first gets the committed records in pieces, each after the previous one has been
@@ -7,13 +7,14 @@
 //! traffic follow the last piece.
 //!
 //! Installing a snapshot can take minutes. Our learners report that they are still installing ([`INSTALLING`]), and
-//! receive nothing until they finish. Apache's learners send nothing before NEWLEADER, so they receive the rest at
-//! once.
+//! receive nothing until they finish. Apache's learners send no such report before NEWLEADER, so the leader sends them
+//! the remaining records without waiting.
 //!
-//! Between NEWLEADER and its ACK, a learner saves its state, and an Apache learner installs its snapshot. For a member,
-//! the leader queues live traffic in memory during that time. An untrusted non-member is *paused* instead: the leader
-//! sends it nothing until the ACK arrives. The leader then sends the transactions committed during the pause, in
-//! pieces, followed by UPTODATE and live traffic. To the learner, this packet order looks like heavy write load.
+//! Between receiving NEWLEADER and acknowledging it, a learner saves its state. An Apache learner also installs its
+//! snapshot in that interval. If the learner is a member, the leader meanwhile queues live traffic in memory. An
+//! untrusted non-member is *paused* instead: the leader sends it nothing until the ACK arrives. The leader then sends
+//! the transactions committed during the pause, in pieces, followed by UPTODATE and live traffic. To the learner, this
+//! packet order looks like heavy write load.
 //!
 //! A pause must not span the activation of a reconfiguration, because the activation packet cannot be sent later. So at
 //! an activation, the leader closes the links of paused learners ([`Leader::close_paused`]).
@@ -38,8 +39,8 @@ use crate::zab::{History, INSTALLING};
 pub(super) const UNTAKEN_BYTES_MAX: u64 = 64 << 20;
 
 impl Leader {
-    /// Reports that everything queued on this link before [`LeaderAction::TellWhenSent`] has been sent. `history` must
-    /// match the tree.
+    /// Tells the leader that this link has sent everything that was queued before [`LeaderAction::TellWhenSent`].
+    /// `history` must end at the same zxid as the tree.
     pub fn sent(&mut self, now: Instant, id: LinkId, history: &History) {
         self.sync_progress(now, id);
         self.catch_up(id, history);
@@ -138,7 +139,8 @@ impl Leader {
     fn send_new_leader(&mut self, id: LinkId) {
         let text = Bytes::from(self.configuration_for_new_leader().to_text());
         self.send(id, QuorumPacket::with_data(PacketType::NEWLEADER, self.start_of_epoch(), text));
-        // Pause only an untrusted non-member. Before the leader is established, there is no live traffic to hold back.
+        // Hold back new proposals only from an untrusted non-member, until it acknowledges NEWLEADER. A leader that is
+        // not yet established has no new proposals to hold back.
         let is_paused =
             self.phase == LeaderPhase::Established && self.links.get(&id).is_some_and(|link| self.is_limited(link));
         if !is_paused {
@@ -149,7 +151,7 @@ impl Leader {
         link.taken_bytes = self.proposed_bytes;
     }
 
-    /// A paused learner has acknowledged NEWLEADER.
+    /// Resumes sending to a paused learner, after it has acknowledged NEWLEADER.
     pub(super) fn resume(&mut self, id: LinkId, history: &History) {
         let Some(link) = self.links.get_mut(&id) else { return };
         link.stage = Handshake::Resuming;
@@ -185,7 +187,8 @@ impl Leader {
     /// Checks that there is no gap between the history and the uncommitted proposals.
     pub(super) fn assert_is_committed(&self, history: &History) {
         let expected = if self.committed.counter() == 0 { self.summary.last } else { self.committed };
-        // Not `last_processed`: it can be the start of an epoch that had no proposals, and that zxid is not a record.
+        // Compare `last_record`, not `last_processed`. The latter can be the start of an epoch without proposals, and
+        // no record has that zxid.
         assert!(
             history.last_record() == expected,
             "the tree is at {} while the leader committed {}: every Commit is carried out before the next packet",

@@ -48,7 +48,8 @@ impl Leader {
         }
         self.limit_strangers();
         if is_collecting {
-            // Only members raise the epoch. A non-member with a higher accepted epoch may thus be unable to join.
+            // Only members can raise the new epoch. A non-member that has accepted a higher epoch may therefore be
+            // unable to join.
             if self.options.is_member(server) {
                 self.epoch = self.epoch.max(Epoch(accepted.0 + 1));
             }
@@ -60,7 +61,8 @@ impl Leader {
         } else if self.phase > LeaderPhase::SavingAccepted
             && accepted > self.epoch
             && self.options.is_member(server)
-            // A member with another ensemble's data is not kept waiting. It gets LEADERINFO below, and refuses to join.
+            // A member with another ensemble's data skips this branch. It gets LEADERINFO below, and then refuses to
+            // join.
             && !info.history.contradicts(self.options.history)
         {
             Self::check_leap(server, accepted, self.epoch)?;
@@ -125,7 +127,7 @@ impl Leader {
         ))
     }
 
-    /// Fixes the epoch once a quorum has connected. The epoch is saved before it is announced.
+    /// Makes the choice of the epoch final once a quorum has connected. The epoch is saved before it is announced.
     pub(super) fn try_decide_epoch(&mut self) {
         if self.has_quorum(&self.connecting) {
             self.phase = LeaderPhase::SavingAccepted;
@@ -193,13 +195,13 @@ impl Leader {
         Ok(())
     }
 
-    /// Whether a quorum has promised the epoch, and the leader has every record that an earlier quorum may have
-    /// acknowledged.
+    /// Whether a quorum has promised to follow this epoch, and the leader has every record that an earlier quorum may
+    /// have acknowledged.
     ///
-    /// Normally a server counts towards this quorum only if its history is not longer than the leader's. A server with
-    /// a longer history can count if it is needed for a quorum of the proposed configuration. Its extra records are
-    /// then truncated. The quorum of the committed configuration must consist of servers that are not ahead of the
-    /// leader, because a voter with a longer history can become leader itself.
+    /// Normally a server counts towards this quorum only if it is not ahead of the leader, that is, if its history is
+    /// not longer. There is one exception: a server that is ahead can count towards the quorum of the proposed
+    /// configuration, and its extra records are then truncated. The exception never applies to the committed
+    /// configuration, because a voter that is ahead can become leader itself.
     fn is_accepted(&self) -> bool {
         let electing: Vec<_> = self.electing.iter().copied().collect();
         let may_overrule = self.options.is_counted
@@ -211,10 +213,11 @@ impl Leader {
     /// Whether a reconfiguration was proposed in this leader's current epoch, but this leader's log ends before the
     /// reconfiguration's record.
     ///
-    /// If so, the leader may truncate the longer histories of the servers that the reconfiguration adds. There is one
-    /// more condition, which the caller checks: the servers that are not ahead of this leader must be a quorum of the
-    /// committed configuration. No server in that quorum has acknowledged the reconfiguration record or a later leader.
-    /// So the reconfiguration never took effect, and the added servers cannot have committed anything on their own.
+    /// If so, the servers that the reconfiguration adds may be ahead of this leader, and the leader may truncate their
+    /// histories. The caller must first check that the servers that are not ahead form a quorum of the committed
+    /// configuration. Truncation is then safe, because no server in that quorum has acknowledged the reconfiguration or
+    /// a later leader. So the reconfiguration never took effect, and the added servers cannot have committed anything
+    /// on their own.
     fn lacks_proposal(&self) -> bool {
         let proposal = Zxid(self.options.newest().version);
         proposal.0 > self.options.membership.version
@@ -223,7 +226,8 @@ impl Leader {
             && self.summary.last < proposal
     }
 
-    /// Once a quorum has sent ACKEPOCH, the leader's history becomes the initial history of the new epoch.
+    /// If a quorum has sent ACKEPOCH, makes the leader's history the initial history of the new epoch and returns
+    /// `true`.
     fn try_finish_election(&mut self, now: Instant) -> bool {
         if !self.is_accepted() {
             return false;
@@ -237,7 +241,7 @@ impl Leader {
         true
     }
 
-    /// Handles the first packet after NEWLEADER, normally its ACK.
+    /// Handles the learner's first packet after NEWLEADER, which is normally the ACK of NEWLEADER.
     ///
     /// Apache 3.8 learners log records while they acknowledge NEWLEADER, so the ACK of a proposal may arrive first
     /// (ZOOKEEPER-4685). Such an early ACK is not an error. The leader records it and keeps waiting for the ACK of
@@ -299,8 +303,8 @@ impl Leader {
             self.up_to_date(now, id);
         }
         if self.retires_at_tick.is_none() {
-            // If this process was suspended, the quorum may have left since it acknowledged NEWLEADER. So ping the
-            // learners, and answer clients only after a quorum has replied.
+            // If this process was suspended, the learners may have left after acknowledging NEWLEADER. So ping them,
+            // and answer clients only after a quorum has replied.
             self.now = now;
             self.ping_all();
         }
@@ -317,8 +321,8 @@ impl Leader {
         }
     }
 
-    /// Reports that a voter is looking for another leader (`reportLookingSid`, ZOOKEEPER-3109). If the leader has not
-    /// chosen its epoch within `leader.maxTimeToWaitForEpoch`, it steps down without waiting for initLimit.
+    /// Tells the leader that a voter is looking for another leader (`reportLookingSid`, ZOOKEEPER-3109). If the leader
+    /// has not chosen its epoch within `leader.maxTimeToWaitForEpoch`, it steps down without waiting for initLimit.
     pub fn voter_looking(&mut self, now: Instant, voter: ServerId) {
         let Some(wait) = self.options.max_time_to_wait_for_epoch_ms else { return };
         if self.phase == LeaderPhase::CollectingEpochs

@@ -1,5 +1,6 @@
 //! Tracks whether the servers of an ensemble support a session password key (see `session::password`). Apache's servers
-//! and earlier releases do not. A client whose password is derived from the key cannot resume its session on them.
+//! and earlier releases of this server do not. A client whose password is derived from the key cannot resume its
+//! session on those servers.
 
 use std::time::Duration;
 
@@ -11,9 +12,9 @@ use crate::wire::quorum::{LearnerInfo, QuorumPacket};
 use crate::wire::session_key::KeyUse;
 use crate::zab::Strangers;
 
-/// How long a server without key support must wait to join after the session password key is withdrawn. The delay lets
-/// clients reconnect and get passwords that the joining server can check. The Java client waits up to a second before
-/// it reconnects.
+/// After the leader stops using the session password key, a server without key support must wait this long to join. The
+/// delay lets clients reconnect and get passwords that the joining server can check. The Java client waits up to a
+/// second before it reconnects.
 const RECONNECT: Duration = Duration::from_secs(2);
 
 /// The leader's view of the session password key.
@@ -23,14 +24,15 @@ pub(super) struct Keys {
     withdrawn: Option<Instant>,
     /// When a server without key support was last connected.
     unable_seen: Option<Instant>,
-    /// See [`Leader::take_key_news`].
+    /// Whether a server has reported its key support since the last call to [`Leader::take_key_news`].
     has_news: bool,
 }
 
-/// The change to the key that the leader must propose.
+/// The change to the session password key that the leader must propose.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum KeyPlan {
-    /// All members support keys: activate one, or propose it again for members that lack it.
+    /// All members support session password keys. Activate a key, or propose the active key again for members that lack
+    /// it.
     Use,
     /// A server lacks key support: withdraw the key.
     Withdraw,
@@ -49,7 +51,8 @@ impl Leader {
         std::mem::replace(&mut self.keys.has_news, false)
     }
 
-    /// Decides whether to activate or withdraw the key. `own` is this server's key support.
+    /// Decides whether to activate or withdraw the key from which session passwords are derived. `own` tells whether
+    /// this server supports such keys.
     ///
     /// After a server without key support disconnects, the leader waits for `initLimit` before it activates a key,
     /// because that server may only be restarting.
@@ -67,7 +70,8 @@ impl Leader {
             return is_any(KeyUse::Unused).then_some(KeyPlan::Use);
         }
         if is_any(KeyUse::InUse) {
-            // A learner uses a key that this leader lacks: the leader got its data from a server without key support.
+            // A learner uses a session key that this leader lacks. This happens if the leader got its data from a
+            // server that does not support session keys.
             return Some(KeyPlan::Withdraw);
         }
         let may_come_back = self.keys.unable_seen.is_some_and(|seen| now.since(seen) < self.options.init_timeout());
@@ -77,16 +81,17 @@ impl Leader {
         (!may_come_back && members.all(|id| is_here(*id))).then_some(KeyPlan::Use)
     }
 
-    /// Records that the leader has proposed `plan`. All learners with key support will receive that proposal, so their
-    /// recorded use of the key is updated now.
+    /// Records that the leader has proposed `plan` for the session password key. Every learner that supports the key
+    /// will receive the proposal, so this updates their `KeyUse` immediately.
     pub fn key_proposed(&mut self, plan: KeyPlan) {
         for link in self.links.values_mut().filter(|link| link.key != KeyUse::Unable) {
             link.key = if plan == KeyPlan::Use { KeyUse::InUse } else { KeyUse::Unused };
         }
     }
 
-    /// Whether a connecting server must wait because it does not support the session password key. It may join once
-    /// clients have passwords that it can check. Until then the leader keeps the server's first packet.
+    /// Whether a connecting server must wait because it does not support the session password key. Such a server cannot
+    /// verify passwords derived from the key, so clients first need time to get new passwords. While the server waits,
+    /// the leader holds back its first packet without processing it.
     pub(super) fn keeps_waiting(&mut self, now: Instant, id: LinkId, server: ServerId, packet: &QuorumPacket) -> bool {
         let key = KeyUse::read(packet);
         let counts = self.options.is_member(server) || self.options.strangers == Strangers::Accepted;
@@ -98,12 +103,13 @@ impl Leader {
         waits
     }
 
-    /// When a server without key support may join. `None` if the key must be withdrawn first.
+    /// The earliest time at which a server that does not support the session password key may join. `None` if the key
+    /// must be withdrawn first.
     fn admits_unable_at(&self) -> Option<Instant> {
         let ticks = |count| Duration::from_millis(self.options.tick_ms) * count;
         match (self.phase, self.keys.is_in_use) {
             (LeaderPhase::Established, true) => None,
-            // Wait only one tick, because the leader may need the waiting server for its quorum.
+            // Delay the joining server by only one tick, because the leader may need it for a quorum.
             (LeaderPhase::CollectingEpochs, true) => Some(self.started + ticks(1)),
             (_, true) => Some(self.started + ticks(3)),
             (_, false) => Some(
@@ -112,7 +118,7 @@ impl Leader {
         }
     }
 
-    /// Lets servers join that have waited long enough.
+    /// Admits the servers that had to wait because they cannot use the session key, once their waiting time has ended.
     pub(super) fn admit_waiting(&mut self, now: Instant) {
         if !self.links.values().any(|link| link.held.is_some()) || self.admits_unable_at().is_none_or(|at| now < at) {
             return;
@@ -143,7 +149,7 @@ impl Leader {
 }
 
 impl Link {
-    /// Whether the server has sent its id, even if it still waits to join.
+    /// Whether the server on this link has sent its id. This includes a server that is still waiting to join.
     fn has_said_who(&self) -> bool {
         self.stage > Handshake::Greeting || self.held.is_some()
     }

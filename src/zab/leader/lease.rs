@@ -16,7 +16,7 @@ use super::{Leader, LeaderPhase};
 use crate::ids::SessionId;
 use crate::time::Instant;
 
-/// When the rounds of pings began.
+/// Records when each round of pings began, to determine when a quorum last confirmed this leader.
 #[derive(Debug, Default)]
 pub(super) struct Rounds {
     /// Rounds that no quorum has answered yet, oldest first.
@@ -39,7 +39,7 @@ impl Rounds {
 }
 
 impl Leader {
-    /// Until when this leader may answer reads. The time is in the past if a quorum must confirm the leader first.
+    /// The time until which this leader may answer reads. It is in the past if a quorum must first confirm the leader.
     pub fn serves_until(&self) -> Instant {
         self.rounds.confirmed_at.map_or(Instant(0), |confirmed_at| confirmed_at + self.options.lease())
     }
@@ -52,7 +52,7 @@ impl Leader {
         }
     }
 
-    /// Answers the learners' lease requests. An answer confirms to the learner that it is up to date.
+    /// Answers the learners' requests to renew their leases. An answer tells the learner that it is still up to date.
     ///
     /// This leader may have been replaced, so a learner's lease must not last much longer than the leader's own. The
     /// leader therefore answers a request only if a quorum has answered a recent ping round. Recent means that the

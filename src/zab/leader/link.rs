@@ -9,8 +9,8 @@ use crate::wire::quorum::{PacketType, QuorumPacket, moved_to_bytes};
 use crate::wire::session_key::KeyUse;
 use crate::zab::QUESTIONS_MAX;
 
-/// Maximum number of unanswered pings per learner. At the limit, the leader stops pinging that learner, and relies on
-/// its other packets to tell whether it is alive.
+/// Maximum number of unanswered pings per learner. At the limit, the leader stops pinging that learner. Only the
+/// learner's other packets then show that it is alive.
 const PINGS_MAX: usize = 1024;
 
 /// Handshake progress. The `zab` module documentation lists what each step waits for.
@@ -21,15 +21,18 @@ pub(super) enum Handshake {
     /// The learner has sent its id and waits for LEADERINFO. Either the leader has not yet chosen and saved its epoch,
     /// or the learner has already accepted a later epoch and cannot join.
     AwaitEpoch,
-    /// LEADERINFO was sent.
+    /// The leader has sent LEADERINFO and waits for this learner's ACKEPOCH.
     AwaitAckEpoch,
     /// This learner has sent ACKEPOCH. The leader still waits for ACKEPOCH from a quorum.
     AwaitEpochQuorum,
-    /// Sending the committed history at the pace of the connection, without live traffic.
+    /// The leader is sending the committed history as fast as the connection allows. The learner gets no new proposals
+    /// yet.
     CatchingUp,
-    /// History and NEWLEADER were sent to a non-member. Nothing more is sent until it acknowledges NEWLEADER.
+    /// The history and NEWLEADER were sent to a learner that is not a member. The leader sends nothing more until this
+    /// learner acknowledges NEWLEADER.
     Paused,
-    /// The paused learner has acknowledged NEWLEADER. Sending the records committed meanwhile, as in `CatchingUp`.
+    /// The paused learner has acknowledged NEWLEADER. The leader now sends the records that were committed during the
+    /// pause, in the same way as in `CatchingUp`.
     Resuming,
     /// History and NEWLEADER were sent. The learner does not count towards commits yet.
     AwaitNewLeaderAck,
@@ -44,8 +47,8 @@ pub(super) struct Link {
     pub(super) stage: Handshake,
     pub(super) server: ServerId,
     pub(super) observer: bool,
-    /// Whether the learner has acknowledged UPTODATE. With that ACK, a learner confirms that its history has every
-    /// write that it ever acknowledged.
+    /// Whether the learner has acknowledged UPTODATE. With that ACK, the learner confirms that its history contains
+    /// every write that it has ever acknowledged.
     pub(super) is_proven: bool,
     /// The learner's reported use of the session password key.
     pub(super) key: KeyUse,
@@ -61,10 +64,10 @@ pub(super) struct Link {
     /// During catch-up: the last committed record that is known to have left the send queue. The leader keeps its log
     /// after this zxid, because it may still have to read those records for the learner.
     pub(super) taken: Zxid,
-    /// During catch-up: whether the leader is holding back the next piece although the send queue is empty. It waits
-    /// for the learner to install its snapshot, or for the records to become durable in this server's log.
+    /// Whether the leader has paused this learner's catch-up although the send queue is empty. The leader waits either
+    /// for the learner to install a snapshot, or for the next records to become durable in the leader's own log.
     pub(super) is_waiting: bool,
-    /// The learner reports that it is still receiving or installing a snapshot.
+    /// Whether the learner reports that it is still receiving or installing a snapshot.
     pub(super) is_installing: bool,
     /// When the current stage times out. In `Serving`, every packet extends it.
     pub(super) deadline: Instant,
@@ -79,8 +82,8 @@ pub(super) struct Link {
     /// Sessions that have moved from this learner to another server. The next ping lists them, so that the learner
     /// closes their connections.
     pub(super) moved: Vec<SessionId>,
-    /// The leader's `proposed_bytes` as of the last proposal that is known to have been sent on this link. The current
-    /// `proposed_bytes` minus this value estimates the link's backlog.
+    /// The value that the leader's `proposed_bytes` counter had at the last proposal known to have been sent on this
+    /// link. Subtracting it from the current counter gives an estimate of the link's backlog.
     pub(super) taken_bytes: u64,
     /// The last ping round that the learner answered.
     pub(super) confirmed_round: u64,
@@ -120,7 +123,8 @@ impl Link {
         }
     }
 
-    /// Builds a ping for `round`, unless too many are unanswered. `proposed_bytes` is the total proposed so far.
+    /// Builds a ping for `round`, unless too many pings are unanswered. `proposed_bytes` is the total size of all
+    /// proposals so far.
     pub(super) fn ping(&mut self, round: u64, proposed_bytes: u64, last_proposed: Zxid) -> Option<QuorumPacket> {
         if self.stage != Handshake::Serving || self.pings.len() >= PINGS_MAX {
             return None;
@@ -152,8 +156,8 @@ impl Link {
         matches!(self.stage, Handshake::CatchingUp | Handshake::Resuming)
     }
 
-    /// Whether the learner receives live proposals, commits and informs. That starts at NEWLEADER, or when a paused
-    /// learner has caught up.
+    /// Whether the learner receives live PROPOSAL, COMMIT and INFORM packets. This starts when the leader sends
+    /// NEWLEADER. For a learner that was paused, it starts again when the learner has caught up.
     pub(super) fn is_forwarding(&self) -> bool {
         self.stage >= Handshake::AwaitNewLeaderAck
     }
@@ -164,7 +168,7 @@ impl Link {
         matches!(self.stage, Handshake::AwaitEpoch | Handshake::AwaitEpochQuorum | Handshake::AwaitStart)
     }
 
-    /// Whether the learner's ACKs count.
+    /// Whether the learner has acknowledged NEWLEADER, so that its ACKs count.
     pub(super) fn has_joined(&self) -> bool {
         self.stage >= Handshake::AwaitStart
     }

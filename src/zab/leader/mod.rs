@@ -10,11 +10,11 @@
 //!
 //! This leader differs from Apache's in three ways, which the next three paragraphs describe.
 //!
-//! A member may have promised a later epoch to another leader, which then failed. Such a member cannot join this
-//! leader, and is kept waiting. After leading for initLimit, this leader steps down so that the next leader can choose
-//! an epoch above the promised one ([`Leader::promised_beyond`]). Stepping down and choosing a later epoch are always
-//! safe. A member that keeps reporting higher epochs causes at most one election per initLimit. A non-member causes
-//! none.
+//! A member may have accepted a later epoch from another leader, which then failed. Such a member cannot join this
+//! leader, and is kept waiting. Once this leader has led for initLimit, it steps down so that the next leader can
+//! choose an epoch above the member's ([`Leader::promised_beyond`]). Stepping down and choosing a later epoch are
+//! always safe. A member that keeps reporting higher epochs causes at most one election per initLimit. A non-member
+//! causes none.
 //!
 //! A leader can establish its epoch even if its quorum needs a member whose history is longer than the leader's. This
 //! case arises when a proposed configuration adds that member (seed 1250 of the simulator). The member cannot become
@@ -22,8 +22,8 @@
 //! server that is not ahead of the leader. Such a server lacks the member's extra records. So no quorum can have
 //! acknowledged those records, and truncating them is safe.
 //!
-//! A SYNC is answered only after a quorum has answered a ping sent after it. So a leader that was replaced without
-//! noticing answers no SYNC, and a read after a sync is linearizable.
+//! The leader answers a SYNC only after a quorum has answered a ping that was sent after the SYNC arrived. So a leader
+//! that was replaced without noticing answers no SYNC, and a read after a sync is linearizable.
 
 mod broadcast;
 mod catch_up;
@@ -58,8 +58,9 @@ use crate::wire::quorum::{
     revalidated_to_bytes,
 };
 
-/// Maximum number of links. An ensemble has at most 255 members, and each may reconnect before its old connection is
-/// seen to close. At the limit, the least trusted link is closed.
+/// Maximum number of learner connections (links). An ensemble has at most 255 members, and each may reconnect before
+/// the leader notices that its old link has closed. At the limit, a new link evicts one that has not identified itself
+/// or, failing that, a stranger's link.
 pub const LINKS_MAX: usize = 512;
 
 /// The number of uncommitted proposals at which [`Leader::has_room`] turns false. At twice this number the leader steps
@@ -78,9 +79,9 @@ pub const LINK_BYTES_MAX: u64 = 1 << 30;
 pub enum LeaderAction {
     /// Durably save the given epochs, then call [`Leader::epochs_saved`].
     SaveEpochs {
-        /// acceptedEpoch, if it changes.
+        /// The new `acceptedEpoch`, or `None` if it does not change.
         accepted: Option<Epoch>,
-        /// currentEpoch, if it changes.
+        /// The new currentEpoch, or `None` if it does not change.
         current: Option<Epoch>,
     },
     /// Send a packet, in order with everything else on this link.
@@ -121,32 +122,35 @@ pub enum LeaderAction {
         /// The reason, for the log message.
         why: String,
     },
-    /// A quorum follows: serving begins, the next zxid is `(epoch, 1)`.
+    /// A quorum has synchronized with this leader, so the server can start serving clients. The next zxid is `(epoch,
+    /// 1)`.
     Established {
         /// The new epoch.
         epoch: Epoch,
     },
-    /// Everything proposed up to here is committed: apply it in order, push it into the [`History`], publish it.
+    /// All proposals up to `through` are committed. Apply them in order, push them into the [`History`] and publish
+    /// them.
     Commit {
         /// The last committed zxid.
         through: Zxid,
     },
-    /// This configuration is now active. Normally its reconfiguration record is the last record of the preceding
-    /// `Commit`. The action can also come before `Established`, for a configuration that an earlier term proposed.
+    /// Reports that a new configuration is now active. This action normally follows a `Commit` action whose last record
+    /// is the reconfiguration. If the configuration was proposed in an earlier term, this action can instead come
+    /// before the `Established` action.
     ///
     /// If `designated` is another server, this leader commits nothing more. Its term then ends when all learners have
     /// left, or after syncLimit.
     Activate {
         /// The new configuration.
         membership: Arc<Membership>,
-        /// The leader from now on.
+        /// The server that is to lead under the new configuration.
         designated: ServerId,
     },
-    /// A quorum of the activated configuration has saved it as committed, so the `reconfig` client can be answered.
-    /// From now on these servers can start without the servers of the previous configuration.
+    /// A quorum of the newly activated configuration has saved that configuration as committed. These servers can now
+    /// start without the servers of the previous configuration, so the `reconfig` client can be answered.
     Saved,
-    /// A learner forwarded a client request. Requests of one link keep their order. If the request is a `sync`, first
-    /// handle the requests before it, then pass it to [`Leader::sync_request`].
+    /// A learner forwarded a client request. Requests from one link keep their order. For a `sync` request, the caller
+    /// must first handle all earlier requests, then pass the `sync` to [`Leader::sync_request`].
     Request {
         /// The learner's connection.
         link: LinkId,
@@ -155,8 +159,8 @@ pub enum LeaderAction {
         /// The client's identities.
         identities: Vec<Id<'static>>,
     },
-    /// A client reconnected to a learner. Answer with [`Leader::revalidated`]. If the session is valid, make the
-    /// learner its owner.
+    /// A client has reconnected to a learner, which asks whether the session is still valid. Answer with
+    /// [`Leader::revalidated`]. If the session is valid, make the learner its owner.
     Revalidate {
         /// The learner's connection.
         link: LinkId,
@@ -174,7 +178,7 @@ pub enum LeaderAction {
         /// Sessions and their timeouts in milliseconds.
         sessions: Vec<(SessionId, i32)>,
     },
-    /// The oldest [`Leader::sync_request`] of this server's own clients is done.
+    /// The oldest `sync` that was queued for a local client with [`Leader::sync_request`] is complete.
     SyncDone,
     /// The term is over: close all links and start an election. This is the last action.
     StepDown {
@@ -186,17 +190,17 @@ pub enum LeaderAction {
 /// The phase of a leader's term.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum LeaderPhase {
-    /// Waits for a quorum to report their accepted epochs.
+    /// The leader waits until a quorum of servers has reported their accepted epochs.
     CollectingEpochs,
     /// acceptedEpoch is being saved.
     SavingAccepted,
-    /// Waits for a quorum that accepts the epoch.
+    /// The leader waits until a quorum has accepted the new epoch.
     CollectingAcks,
-    /// currentEpoch is being saved, and learners are synchronizing.
+    /// The leader is saving its `currentEpoch`, and learners are synchronizing.
     SavingCurrent,
     /// Waits for a quorum that holds the leader's history.
     Synchronizing,
-    /// Proposals are possible.
+    /// The epoch is established, and the leader can propose transactions.
     Established,
     /// The leader has stepped down.
     Dead,
@@ -205,17 +209,17 @@ pub enum LeaderPhase {
 /// The status of one learner, for monitoring.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LearnerStatus {
-    /// Its link.
+    /// The connection to the learner.
     pub link: LinkId,
     /// Its server id.
     pub server: ServerId,
     /// Whether it connected as an observer.
     pub observer: bool,
-    /// Whether it serves clients.
+    /// Whether the learner serves clients.
     pub synced: bool,
     /// The last proposal that it acknowledged.
     pub acked: Zxid,
-    /// The number of requests that it has forwarded.
+    /// The number of requests that the learner has forwarded.
     pub requests: u64,
 }
 
@@ -234,9 +238,9 @@ pub struct Leader {
     /// When the current phase times out.
     phase_deadline: Instant,
     started: Instant,
-    /// This term's epoch. It can still grow during `CollectingEpochs`.
+    /// This term's epoch. It can still increase during `CollectingEpochs`.
     epoch: Epoch,
-    /// The epoch that this server would choose from its own state alone.
+    /// The epoch that this server chose at the start of the term, before any learner reported its accepted epoch.
     own_epoch: Epoch,
     summary: Summary,
     links: BTreeMap<LinkId, Link>,
@@ -251,7 +255,7 @@ pub struct Leader {
     /// Proposed and not committed, in order.
     outstanding: VecDeque<broadcast::Proposal>,
     outstanding_bytes: usize,
-    /// All bytes ever proposed.
+    /// The total number of bytes proposed so far.
     proposed_bytes: u64,
     last_proposed: Zxid,
     committed: Zxid,
@@ -259,10 +263,10 @@ pub struct Leader {
     /// Whether an ACK has arrived since ACKs were last counted.
     acks_changed: bool,
     syncs: VecDeque<PendingSync>,
-    /// The zxid of the uncommitted reconfiguration. Its configuration is `options.last_seen`.
+    /// The zxid of the uncommitted reconfiguration, if any. The configuration that it proposes is `options.last_seen`.
     reconfiguration: Option<Zxid>,
-    /// Set when a reconfiguration designates another leader. After this tick, this leader steps down even if learners
-    /// are still connected.
+    /// The deadline for stepping down, set when a reconfiguration designates another leader. Once this tick has passed,
+    /// the leader steps down even if learners are still connected.
     retires_at_tick: Option<u64>,
     /// A reconfiguration that this term has activated. Set until a quorum is known to have saved it.
     unsaved: Option<Unsaved>,
@@ -280,7 +284,7 @@ pub struct Leader {
     next_half_tick: Option<Instant>,
     half: bool,
     established: Option<Instant>,
-    /// The highest epoch above this leader's that a member has promised to another leader.
+    /// The highest epoch that a member has promised to another leader, if it is higher than this leader's epoch.
     promised_beyond: Option<Epoch>,
     keys: Keys,
     actions: VecDeque<LeaderAction>,
@@ -341,7 +345,7 @@ impl Leader {
         leader
     }
 
-    /// A connection to the quorum port was accepted (and authenticated).
+    /// Tells the leader that a connection to the quorum port was accepted and, if required, authenticated.
     pub fn link_opened(&mut self, now: Instant, link: LinkId) {
         if self.phase == LeaderPhase::Dead {
             return;
@@ -353,7 +357,7 @@ impl Leader {
         self.links.insert(link, Link::new(now + self.options.init_timeout(), alive));
     }
 
-    /// The connection is gone.
+    /// Tells the leader that the connection to a learner has closed.
     pub fn link_closed(&mut self, link: LinkId) {
         self.learner_left(link);
         self.forget_link(link);
@@ -361,7 +365,7 @@ impl Leader {
 
     fn forget_link(&mut self, link: LinkId) {
         if let Some(link) = self.links.remove(&link) {
-            // Only connected learners may establish the leader. This learner may follow another leader by now.
+            // The learner may follow another leader by now, so its ACK of NEWLEADER must no longer count.
             self.new_leader_acks.remove(&link.server);
         }
         self.syncs.retain(|sync| sync.link != Some(link));
@@ -386,7 +390,8 @@ impl Leader {
         }
     }
 
-    /// Handles a packet. `history` must match the tree and include every earlier `Commit`.
+    /// Handles a packet from a learner. `history` must be up to date with the tree, and must include the transactions
+    /// of every earlier `Commit`.
     pub fn packet(&mut self, now: Instant, id: LinkId, packet: QuorumPacket, history: &History) {
         self.now = now;
         let Some(link) = self.links.get(&id) else { return };
@@ -456,7 +461,7 @@ impl Leader {
         Ok(())
     }
 
-    /// The answer to [`LeaderAction::Revalidate`].
+    /// Handles the caller's answer to [`LeaderAction::Revalidate`]: whether the session is still valid.
     pub fn revalidated(&mut self, link: LinkId, session: SessionId, valid: bool) {
         if let Some(entry) = self.links.get_mut(&link).filter(|link| link.stage == Handshake::Serving) {
             if valid {
@@ -468,7 +473,7 @@ impl Leader {
         }
     }
 
-    /// Reports the epochs that are now durable.
+    /// Call this when the given epochs have become durable.
     pub fn epochs_saved(&mut self, now: Instant, accepted: Epoch, current: Epoch) {
         match self.phase {
             LeaderPhase::SavingAccepted if accepted >= self.epoch => self.accepted_is_saved(now),
@@ -524,8 +529,8 @@ impl Leader {
         }
     }
 
-    /// Steps down if a member cannot join because it has promised a later epoch, so that the next leader can choose a
-    /// higher one. The leader does this only after its term has lasted initLimit.
+    /// Steps down if a member cannot join because it has promised a higher epoch to another leader. The next leader can
+    /// then choose an epoch above the promised one. This leader steps down only after its term has lasted `initLimit`.
     pub(super) fn make_room_for_promises(&mut self, now: Instant) {
         if self.established.is_none_or(|since| now.since(since) < self.options.init_timeout()) {
             return;
@@ -539,8 +544,8 @@ impl Leader {
         }
     }
 
-    /// The highest epoch above this leader's that a member has promised to another leader. The next epoch must exceed
-    /// it.
+    /// The highest epoch that a member has promised to another leader, if it is higher than this leader's epoch. The
+    /// next epoch must exceed the returned one.
     pub const fn promised_beyond(&self) -> Option<Epoch> {
         self.promised_beyond
     }
@@ -569,8 +574,9 @@ impl Leader {
                 return self.retire_if_overdue();
             }
             let mut alive = vec![self.options.my_id];
-            // Observers send no ACKs for proposals, so they do not count, even if a proposed configuration gives them a
-            // vote. The term's first `syncLimit` ticks are an exception, to give them time to reconnect as followers.
+            // Observers send no ACKs for proposals, so they do not count toward the quorum, even if a proposed
+            // configuration makes them voters. They do count during the term's first `syncLimit` ticks, so that they
+            // have time to reconnect as followers.
             let is_starting = self.tick <= u64::from(self.options.sync_limit);
             let alive_links = self
                 .links
@@ -588,14 +594,15 @@ impl Leader {
         self.ping_all();
     }
 
-    /// Like `poll`, but does not count new ACKs towards commits. Use it between packets that arrived together, and call
-    /// `poll` after the last one. Each packet then sees the effects of the previous one, but the ACKs are counted only
-    /// once.
+    /// Like `poll`, but does not check whether new ACKs commit a proposal. If several packets arrive together, call
+    /// this between them and call `poll` after the last one. Each packet then sees the effects of the previous one, but
+    /// the check for commits runs only once.
     pub fn poll_between(&mut self) -> Option<LeaderAction> {
         self.actions.pop_front()
     }
 
-    /// Returns the next action. Counts new ACKs when the queue is empty.
+    /// Returns the next action. If no action is queued and new ACKs have arrived, it first commits the proposals that a
+    /// quorum has acknowledged.
     pub fn poll(&mut self) -> Option<LeaderAction> {
         if self.acks_changed && self.actions.is_empty() {
             self.acks_changed = false;
@@ -622,7 +629,7 @@ impl Leader {
         self.phase
     }
 
-    /// The id of the leader's history. It is fixed once the epoch is being saved.
+    /// The id of the leader's history. It no longer changes once the leader has started to save its epoch.
     pub const fn history(&self) -> HistoryId {
         self.options.history
     }
@@ -637,7 +644,7 @@ impl Leader {
         self.last_proposed
     }
 
-    /// The newest committed proposal; `(epoch, 0)` before the first.
+    /// The zxid of the newest committed proposal, or `(epoch, 0)` if none has been committed yet.
     pub const fn committed(&self) -> Zxid {
         self.committed
     }

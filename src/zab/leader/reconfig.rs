@@ -10,9 +10,9 @@ use super::{Leader, LeaderAction, LeaderPhase, LinkId};
 use crate::ids::{ServerId, Zxid};
 use crate::quorum::{HostPort, Membership};
 
-/// An activated configuration that a quorum has yet to save. A member saves the configuration as soon as it learns of
-/// the activation. Only after saving does it answer the next ping, or disconnect to follow another leader. So either
-/// event shows that the member has saved the configuration.
+/// An activated configuration that a quorum has not yet saved. A member saves it as soon as it learns of the
+/// activation. Until the save completes, the member neither answers the next ping nor disconnects to follow another
+/// leader. So a ping response or a disconnect shows that the member has saved the configuration.
 #[derive(Debug)]
 pub(super) struct Unsaved {
     /// The first ping round after the activation.
@@ -22,11 +22,12 @@ pub(super) struct Unsaved {
 }
 
 impl Leader {
-    /// Marks proposal `zxid` as a reconfiguration to `membership`. From now on a quorum of both configurations is
-    /// needed.
+    /// Marks proposal `zxid` as a reconfiguration to `membership`. From now on, a commit needs a quorum of both the old
+    /// and the new configuration.
     ///
     /// # Panics
-    /// If another reconfiguration is pending, the version differs from `zxid`, or reconfiguration is disabled.
+    /// If another reconfiguration is in progress, `membership.version` differs from `zxid`, or reconfiguration is
+    /// disabled.
     pub fn reconfigure(&mut self, zxid: Zxid, membership: Arc<Membership>) {
         assert!(self.options.reconfig_enabled, "a reconfiguration while reconfigEnabled is false");
         assert!(self.reconfiguration.is_none(), "a reconfiguration while another is under way");
@@ -43,8 +44,8 @@ impl Leader {
     /// The servers that would acknowledge a proposal now: this server and the live followers (`isQuorumSynced`).
     /// Observers do not count, even if they are about to become voters, because they do not acknowledge proposals yet.
     ///
-    /// A follower that may have lost acknowledged writes does not count either. A new leader may not count such a
-    /// follower when it establishes its epoch, so a quorum that depends on it could not start a term (seed 16936 of the
+    /// A follower that may have lost acknowledged writes does not count either. A new leader must not rely on such a
+    /// follower to establish its epoch. So a quorum that needs this follower could not start a term (seed 16936 of the
     /// simulator).
     pub fn synced(&self) -> impl Iterator<Item = ServerId> {
         let is_alive = |link: &&Link| self.tick <= link.alive_until_tick;
@@ -63,14 +64,15 @@ impl Leader {
     }
 
     /// The configuration to send with NEWLEADER, which the learner activates at UPTODATE. Before the term is
-    /// established, the leader sends the newest configuration, because establishing the term activates it. Afterwards
-    /// the leader sends the active configuration, because a newer one that was proposed in this term may never commit.
+    /// established, the leader sends the newest configuration, because establishing the term activates that
+    /// configuration. In an established term, the leader sends the active configuration, because a newer one proposed
+    /// in this term may never commit.
     pub(super) fn configuration_for_new_leader(&self) -> &Membership {
         if self.phase == LeaderPhase::Established { &self.options.membership } else { self.options.newest() }
     }
 
-    /// Activates the newest configuration at the start of the term. A quorum of both configurations has accepted it
-    /// with NEWLEADER (ZOOKEEPER-1324).
+    /// Activates the newest configuration at the start of the term. By then, quorums of both the committed and the
+    /// newest configuration have accepted it by acknowledging NEWLEADER (ZOOKEEPER-1324).
     pub(super) fn activate_newest(&mut self) {
         if self.options.reconfig_enabled {
             let designated = self.designated_leader(self.start_of_epoch());
@@ -109,7 +111,7 @@ impl Leader {
         self.is_saving = is_saving;
     }
 
-    /// Emits `Saved` once a quorum has answered a ping sent after the activation.
+    /// Emits `Saved` once a quorum has answered a ping that was sent after the new configuration became active.
     pub(super) fn may_be_saved(&mut self) {
         let confirmed = self.confirmed_round;
         if self.unsaved.take_if(|unsaved| unsaved.round <= confirmed).is_some() {
@@ -117,9 +119,9 @@ impl Leader {
         }
     }
 
-    /// Counts a disconnected learner as having saved the configuration, because learners save it before they leave for
-    /// the designated leader. A learner that crashed instead is counted wrongly. At worst, the new members then cannot
-    /// start without a server of the previous configuration.
+    /// Counts a disconnected learner as having saved the new configuration. Learners save it before they disconnect to
+    /// follow the next leader, which the reconfiguration designates. The assumption is wrong if the learner crashed. In
+    /// the worst case, the new members then need a server of the previous configuration in order to start.
     pub(super) fn learner_left(&mut self, id: LinkId) {
         let Some(link) = self.links.get(&id).filter(|link| link.has_joined()) else { return };
         let Some(unsaved) = self.unsaved.as_mut().filter(|_| self.retires_at_tick.is_some()) else { return };
@@ -138,7 +140,8 @@ impl Leader {
         let my_id = self.options.my_id;
         let is_same_place = match (quorum_addresses(present, my_id), quorum_addresses(newest, my_id)) {
             (Some(before), Some(after)) => before == after,
-            // No earlier address to compare with. The learners have reached this server, so treat it as not moved.
+            // The current configuration has no address for this server. The learners have reached it anyway, so assume
+            // that its address is unchanged.
             (None, Some(_)) => true,
             (_, None) => false,
         };

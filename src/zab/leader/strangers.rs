@@ -1,4 +1,4 @@
-//! Limits for connections that may not come from a member. A *stranger* is a server that is in no configuration.
+//! Limits for connections that might come from a non-member. A *stranger* is a server that is in no configuration.
 //!
 //! Anybody who reaches the quorum port can open connections and stay silent, or claim to be a stranger. That must
 //! neither lock out a member nor use unbounded memory. So when there are too many connections, the leader closes the
@@ -31,7 +31,8 @@ impl Leader {
         match self.links.get(&link) {
             Some(link) if self.options.decides_term(link.server, link.observer) => LearnerRank::Voter,
             Some(link) if link.stage > Handshake::Greeting && !self.is_limited(link) => LearnerRank::Observer,
-            // A resuming stranger has its snapshot and would time out if kept waiting. Give it an observer's priority.
+            // A stranger in this stage already has its snapshot, and would time out if it had to wait. So rank it as an
+            // observer.
             Some(link) if link.stage == Handshake::Resuming => LearnerRank::Observer,
             _ => LearnerRank::Stranger,
         }
@@ -66,7 +67,8 @@ impl Leader {
         self.options.strangers != Strangers::Accepted && self.is_stranger(link)
     }
 
-    /// Closes the least trusted link. Returns false if all links belong to members.
+    /// Closes the oldest link that has not sent its greeting, or else the oldest link of a stranger. Returns false if
+    /// all links belong to members.
     pub(super) fn make_room_for_link(&mut self) -> bool {
         let oldest =
             |is_wanted: &dyn Fn(&Link) -> bool| self.links.iter().find(|(_, link)| is_wanted(link)).map(|(id, _)| *id);
@@ -76,7 +78,7 @@ impl Leader {
         true
     }
 
-    /// Disconnects the oldest stranger if there are too many. Called after each greeting.
+    /// Disconnects the oldest stranger if there are too many. Called after the first packet of each connection.
     pub(super) fn limit_strangers(&mut self) {
         if self.options.strangers == Strangers::Accepted {
             return;
@@ -88,8 +90,8 @@ impl Leader {
         }
     }
 
-    /// Maximum bytes of proposals queued on this link. All untrusted strangers together may queue only as much as one
-    /// member.
+    /// The maximum bytes of proposals that may be queued on this link. Untrusted strangers share a single limit, which
+    /// is as large as the limit of one member.
     pub(super) fn link_bytes_max(&self, link: &Link) -> u64 {
         if !self.is_limited(link) {
             return LINK_BYTES_MAX;

@@ -1,10 +1,10 @@
-//! Chooses between DIFF, TRUNC and SNAP with a pure function (Apache's `LearnerHandler.syncFollower`), and sends the
-//! packets.
+//! Chooses between DIFF, TRUNC and SNAP, and sends the packets. The choice is a pure function (Apache's
+//! `LearnerHandler.syncFollower`).
 //!
 //! A DIFF is possible only if the leader can find the learner's last zxid in its history, the in-memory ring of
-//! committed records. The leader finds the zxid if it equals the leader's own last zxid, a record in the ring, or the
-//! zxid just before the ring's first record. The start of an epoch within the ring also qualifies, because no
-//! transaction can be missing there.
+//! committed records. That zxid must be the leader's own last zxid, the zxid of a record in the ring, or the zxid just
+//! before the ring's first record. It may also be the start of an epoch within the ring, because no transaction can be
+//! missing there.
 //!
 //! If the learner's log ends with records that the leader does not have, the leader sends TRUNC. Every other case needs
 //! a snapshot (ZOOKEEPER-4352, ZOOKEEPER-3526).
@@ -48,7 +48,7 @@ pub fn plan(history: &History, peer: Zxid, force_snapshot: bool) -> SyncPlan {
     } else if peer == last_processed {
         SyncPlan::Diff { announce: peer, from: peer }
     } else if peer <= Zxid::ZERO {
-        // The learner is empty, or the leader cannot verify its first transactions (ZOOKEEPER-4352).
+        // An empty learner gets a snapshot, even if the leader's history looks complete (ZOOKEEPER-4352).
         SyncPlan::Snap
     } else if peer > max && !is_epoch_start {
         SyncPlan::Trunc { to: max }
@@ -67,7 +67,7 @@ pub fn plan(history: &History, peer: Zxid, force_snapshot: bool) -> SyncPlan {
 }
 
 impl Leader {
-    /// Starts sending the history. [`Leader::catch_up`] continues.
+    /// Starts sending the history to a learner. [`Leader::catch_up`] sends the rest.
     ///
     /// The learner receives, in this order: DIFF, TRUNC or SNAP with its body; committed records, each with its COMMIT;
     /// NEWLEADER (ZOOKEEPER-3104); uncommitted proposals (followers only); live traffic. To preserve this order, the
@@ -179,8 +179,8 @@ mod tests {
         assert_eq!(plan(&ring, zxid(6, 0), false), diff(zxid(6, 0), zxid(6, 0)));
         assert_eq!(plan(&ring, max, false), diff(max, max));
         assert_eq!(plan(&ring, zxid(4, 2), false), trunc(max));
-        // The learner is at (5,0), and no record lies between the leader's last record (4,1) and its zxid (6,0). So a
-        // DIFF would be safe. The leader sends a snapshot only because Apache does.
+        // The leader's last record is (4,1), and its epoch starts at (6,0). A DIFF would be safe for a learner at
+        // (5,0), because no record lies in between. The leader sends a snapshot only because Apache does.
         assert_eq!(plan(&ring, zxid(5, 0), false), SyncPlan::Snap);
     }
 

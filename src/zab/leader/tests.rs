@@ -29,7 +29,7 @@ fn options() -> Options {
     Options::new(ServerId(1), Arc::new(Membership::parse_text(text).unwrap()))
 }
 
-/// The leader's history: (4,1) to (4,7).
+/// The leader's history: the transactions 1 to 7 of epoch 4.
 fn history() -> History {
     History::recovered(HistoryOptions::default(), zxid(4, 0), (1..=7).map(|n| (zxid(4, n), record((zxid(4, n), 1)))))
 }
@@ -85,12 +85,12 @@ fn steps_down(actions: &[LeaderAction], words: &str) -> bool {
     matches!(actions.last(), Some(LeaderAction::StepDown { why }) if why.contains(words))
 }
 
-/// A new leader with current epoch 4 and a log up to (4,7).
+/// A new leader with current epoch 4. Its log ends at the zxid with epoch 4 and counter 7.
 fn new() -> Leader {
     Leader::new(options(), NOW, Epoch(4), Epoch(4), zxid(4, 7))
 }
 
-/// Server 2 has identified itself on link A, and the epoch is decided.
+/// Returns a leader that has chosen its epoch, after server 2 identified itself on link A.
 fn decided() -> Leader {
     let mut leader = new();
     leader.link_opened(NOW, A);
@@ -133,7 +133,7 @@ fn join(leader: &mut Leader, link: LinkId, greeting: QuorumPacket, last: Zxid, h
     leader.packet(NOW, link, greeting, history);
     leader.packet(NOW, link, ack_epoch(4, last), history);
     let caused = actions(leader);
-    // Send the ACKs of NEWLEADER and UPTODATE.
+    // Acknowledge NEWLEADER and then UPTODATE.
     for _ in 0..2 {
         leader.packet(NOW, link, ack(START), history);
         actions(leader);
@@ -161,13 +161,14 @@ fn zk1319_zk1291_the_epoch_is_saved_before_it_is_proposed() {
     assert_eq!(actions(&mut leader), [sent(A, said.clone()), sent(B, said)]);
 }
 
-/// ZOOKEEPER-1343: the new epoch also exceeds those that the learners have accepted, regardless of the leader's own.
+/// ZOOKEEPER-1343: the new epoch must exceed the learners' accepted epochs, even if the leader's own accepted epoch is
+/// lower.
 #[test]
 fn zk1343_the_epoch_is_above_all_that_a_quorum_has_accepted() {
     let mut leader = new();
     leader.link_opened(NOW, A);
     leader.link_opened(NOW, B);
-    // An observer is accepted, but does not count.
+    // The leader accepts an observer, but does not count it towards the quorum.
     assert_eq!(feed(&mut leader, B, info(PacketType::OBSERVERINFO, 4, 8)), []);
     let save = LeaderAction::SaveEpochs { accepted: Some(Epoch(9)), current: None };
     assert_eq!(feed(&mut leader, A, follower_info(2, 6)), [save]);
@@ -208,15 +209,16 @@ fn a_follower_that_is_ahead_of_the_leader_is_refused() {
         assert!(is_closed(&caused, A, "is ahead of the leader"), "{current} {last}: {caused:?}");
         assert_eq!(leader.phase(), LeaderPhase::CollectingAcks);
     }
-    // The learner has accepted this epoch before, so the leader neither compares its history nor counts it.
+    // An ACKEPOCH with -1 means that the learner had already accepted this epoch. The leader then neither compares
+    // histories nor counts the learner toward the quorum.
     let mut leader = said();
     assert_eq!(feed(&mut leader, A, ack_epoch(-1, zxid(4, 9))), []);
     assert_eq!(leader.phase(), LeaderPhase::CollectingAcks);
 }
 
-/// Seed 1250 of the simulator: server 4 has logged the reconfiguration that adds it, but the record is not committed.
-/// Only three of the four servers are up, so the leader needs server 4 despite its longer history. Server 4 cannot be
-/// elected instead, because the others do not know that it may lead.
+/// Regression test for simulator seed 1250. Server 4 has logged the reconfiguration that adds it, but the record is not
+/// committed. Only three of the four servers are up, so the leader needs server 4 for a quorum, although server 4 has a
+/// longer history. Server 4 cannot become the leader instead, because the others do not know that it is eligible.
 #[test]
 fn a_leader_truncates_records_that_no_quorum_can_have_acknowledged() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=400000007";
@@ -244,9 +246,9 @@ fn a_leader_truncates_records_that_no_quorum_can_have_acknowledged() {
 }
 
 /// Seed 6450 of the simulator: servers 4 to 6 are a quorum of the proposed configuration, and their logs are longer
-/// than the leader's. They may have committed the extra records without this leader. But they could do so only after a
-/// quorum of the old configuration had acknowledged the reconfiguration or a later leader. So the leader may truncate
-/// their logs only if it knows that this never happened.
+/// than the leader's. They may have committed the extra records without this leader. For that, a quorum of the old
+/// configuration must first have acknowledged either the reconfiguration or a later leader. So the leader may truncate
+/// their logs only if it knows that neither was acknowledged by such a quorum.
 #[test]
 fn a_leader_overrules_new_members_only_if_the_old_quorum_lacks_the_proposal() {
     let text = "server.1=a:1:2\nserver.4=d:1:2\nserver.5=e:1:2\nserver.6=f:1:2\nversion=";
@@ -269,9 +271,9 @@ fn a_leader_overrules_new_members_only_if_the_old_quorum_lacks_the_proposal() {
     }
 }
 
-/// With four voters, every quorum includes server 1 (the leader) or server 2. So it may seem safe to truncate the
-/// records that only server 3 has. But servers 1 and 2 are not a quorum, and may not know the newest configuration. The
-/// leader must therefore keep waiting.
+/// With four voters, every quorum includes server 1 (the leader) or server 2. Records that only server 3 has therefore
+/// seem uncommitted and safe to truncate. But servers 1 and 2 are not a quorum, so they may not know the newest
+/// configuration. The leader must keep waiting.
 #[test]
 fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=400000007";
@@ -289,8 +291,8 @@ fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
     assert_eq!(leader.phase(), LeaderPhase::CollectingAcks);
 }
 
-/// A leader can lack the history id that its members have. This happens if an Apache server was leader after the
-/// members received the id.
+/// A leader can lack the history id that the other members have. This happens if those members received the id, and an
+/// Apache server then led the ensemble for a while.
 #[test]
 fn a_leader_without_a_history_id_adopts_that_of_a_member() {
     for (is_named, last, taken) in [(false, zxid(4, 7), 8), (true, zxid(4, 7), 9), (false, zxid(0, 7), 9)] {
@@ -349,8 +351,8 @@ fn zk4685_an_early_proposal_ack_is_not_mistaken_for_the_new_leader_ack() {
     assert!(is_closed(&feed(&mut leader, A, packet(PacketType::REQUEST, START)), A, "instead of the ACK of NEWLEADER"));
 }
 
-/// ZOOKEEPER-4394: uncommitted proposals follow NEWLEADER, because Apache's learners before 3.9.3 forget earlier
-/// proposals at NEWLEADER.
+/// ZOOKEEPER-4394: the leader sends uncommitted proposals after NEWLEADER. Before version 3.9.3, Apache's learners
+/// forget the proposals that arrive before NEWLEADER.
 #[test]
 fn zk3104_zk4394_history_is_sent_before_new_leader_and_live_traffic_after_it() {
     let mut leader = established();
@@ -458,7 +460,7 @@ fn an_ack_counts_only_on_the_link_on_which_it_came() {
     let first = propose(&mut leader, 1);
     actions(&mut leader);
     feed(&mut leader, A, ack(first));
-    // The learner reconnects, and must truncate that proposal before it receives it again.
+    // The learner reconnects on link B. It must truncate the proposal `first` from its log, and then receives it again.
     let caused = join(&mut leader, B, follower_info(2, 5), first, &history());
     assert!(is_closed(&caused, A, "reconnected"));
     assert_eq!(
@@ -528,8 +530,8 @@ fn every_wait_for_a_quorum_is_bounded() {
 }
 
 /// If no voter connects, the votes that elected the leader may be stale. So the leader steps down after
-/// `epoch_patience_ms`, whereas Apache's leader waits for initLimit.
-/// The caller lengthens that timeout for each further attempt.
+/// `epoch_patience_ms`, whereas Apache's leader waits for initLimit. The replica increases `epoch_patience_ms` with
+/// each further attempt to lead.
 #[test]
 fn a_leader_steps_down_early_if_no_voter_connects() {
     let impatient = |epoch_patience_ms| {
@@ -542,7 +544,8 @@ fn a_leader_steps_down_early_if_no_voter_connects() {
     leader.tick(soon);
     assert!(steps_down(&actions(&mut leader), "for an epoch from a quorum"));
     assert_eq!(impatient(1 << 60).timer(), Some(NOW + Duration::from_secs(20)), "never longer than initLimit");
-    // Once a quorum has connected, the short timeout no longer applies: disks and learners may be slow.
+    // Once a quorum has connected, the short timeout no longer applies, because the remaining steps may wait for slow
+    // disks or learners.
     let mut leader = impatient(4000);
     leader.link_opened(NOW, A);
     feed(&mut leader, A, follower_info(2, 4));
@@ -605,14 +608,15 @@ fn a_leader_steps_down_for_a_member_that_has_promised_a_later_epoch() {
         }
         leader.tick(NOW + init);
         assert!(steps_down(&actions(&mut leader), "has promised epoch 0x7 to another leader"), "server {server}");
-        // The next term's epoch exceeds the promised one, and the member joins.
+        // The next term uses epoch 8, which is higher than the epoch that the member promised to another leader.
         let accepted = leader.promised_beyond().unwrap();
         let mut next = Leader::new(options(), NOW, accepted, EPOCH, zxid(5, 1));
         next.link_opened(NOW, A);
         let save = LeaderAction::SaveEpochs { accepted: Some(Epoch(8)), current: None };
         assert_eq!(feed(&mut next, A, follower_info(2, 5)), [save]);
     }
-    // The leader does not step down while that member is disconnected, but does if it returns after initLimit.
+    // Server 3 has promised a newer epoch to another leader. This leader keeps leading while server 3 is disconnected.
+    // It steps down when server 3 reconnects after `initLimit`.
     let mut leader = established();
     leader.link_opened(NOW, B);
     feed(&mut leader, B, follower_info(3, 7));
@@ -943,7 +947,8 @@ fn the_lease_starts_at_the_send_time_of_pings_that_a_quorum_answered() {
     leader.tick(NOW + tick);
     actions(&mut leader);
     assert_eq!(leader.serves_until(), NOW + lease, "nobody has answered");
-    // The answer arrives late, as after a suspension. The lease still starts when the ping was sent.
+    // The answer arrives late, as if the leader's process had been suspended. The lease is still measured from the time
+    // when the ping was sent.
     let woken = NOW + tick * 10;
     leader.packet(woken, A, packet(PacketType::PING, START), &history());
     actions(&mut leader);
@@ -988,14 +993,15 @@ fn a_learners_lease_request_waits_only_for_the_leaders_lease() {
     let data = revalidated_to_bytes(SessionId::NONE, false);
     let answer = sent(A, QuorumPacket::with_data(PacketType::REVALIDATE, Zxid(-1), data));
     assert_eq!(feed(&mut leader, A, question()), std::slice::from_ref(&answer), "nothing is committed");
-    // If the leader was suspended too, it may have been replaced.
+    // A leader that was suspended may have been replaced, so it pings before it answers.
     let woken = NOW + Duration::from_secs(10);
     leader.woke_up(woken);
     leader.packet(woken, A, question(), &history());
     assert_eq!(kinds(&actions(&mut leader), A), [PacketType::PING]);
     leader.packet(woken, A, packet(PacketType::PING, START), &history());
     assert_eq!(actions(&mut leader), std::slice::from_ref(&answer));
-    // The leader's lease is too old to base a learner's lease on, so it pings first, once for both requests.
+    // The leader's own lease is too old for it to grant a lease to a learner. So it pings first. One ping serves both
+    // requests.
     let later = woken + Duration::from_millis(600);
     for pings in [vec![PacketType::PING], vec![]] {
         leader.packet(later, A, question(), &history());
@@ -1066,8 +1072,8 @@ fn the_session_key_is_used_once_every_member_has_connected_and_supports_it() {
     assert_eq!(leader.plan_key(later, KeyUse::Unable, true), Some(KeyPlan::Withdraw), "the leader has keys off");
 }
 
-/// If an untrusted stranger could make the leader withdraw the key, any peer that reaches the port could close all
-/// client connections with one packet.
+/// Withdrawing the session password key closes client connections. If an untrusted stranger could trigger a withdrawal,
+/// any peer that reaches the quorum port could disconnect all clients with one packet.
 #[test]
 fn only_trusted_non_members_make_the_leader_withdraw_the_session_key() {
     for (strangers, plan) in [(Strangers::Joining, None), (Strangers::Accepted, Some(KeyPlan::Withdraw))] {

@@ -15,7 +15,8 @@ use crate::wire::quorum::{
 };
 use crate::zab::follows;
 
-/// Maximum pings that wait for [`Learner::touches`]. If the caller does not answer, the oldest are dropped.
+/// The maximum number of unanswered pings. The caller answers pings by calling [`Learner::touches`]. Above this limit,
+/// the oldest pings are dropped.
 const PINGS_MAX: usize = 4096;
 
 impl Learner {
@@ -114,7 +115,8 @@ impl Learner {
         self.activate_committed(zxid);
     }
 
-    /// COMMIT must match the oldest pending proposal. Apache's follower exits if it does not.
+    /// Handles COMMIT, which must name the oldest uncommitted proposal. Apache's follower exits if it names another
+    /// one.
     fn commit(&mut self, zxid: Zxid) -> Result<(), Refusal> {
         match self.pending.front() {
             Some(next) if *next == zxid => {
@@ -167,7 +169,7 @@ impl Learner {
     /// Pass `password` if the leader has to check it.
     ///
     /// # Panics
-    /// As [`Learner::request`].
+    /// If synchronization is not complete, like [`Learner::request`].
     pub fn revalidate(&mut self, session: SessionId, timeout_ms: i32, password: Option<&Password>) {
         if self.may_speak() {
             let data = match password {
@@ -178,7 +180,8 @@ impl Learner {
         }
     }
 
-    /// Answers [`LearnerAction::TouchesWanted`] with the touched sessions and their timeouts in milliseconds.
+    /// Answers [`LearnerAction::TouchesWanted`]. `sessions` lists the sessions whose clients were active, with their
+    /// timeouts in milliseconds.
     pub fn touches(&mut self, sessions: &[(SessionId, i32)]) {
         if let Some(mut reply) = self.pings.pop_front().filter(|_| self.phase == LearnerPhase::Following) {
             reply.data = Some(touches_to_bytes(sessions));

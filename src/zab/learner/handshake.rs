@@ -77,8 +77,8 @@ impl Learner {
         Ok(())
     }
 
-    /// Rejects an epoch that is far beyond the last known one. Otherwise any peer at the leader's address could exhaust
-    /// the epochs. A server that has never accepted an epoch skips the check, because it may join any ensemble.
+    /// Rejects an epoch that is far beyond the last known one. Otherwise any peer at the leader's address could use up
+    /// all epoch numbers. A server that has never accepted an epoch skips the check, because it may join any ensemble.
     fn check_leap(&self, epoch: Epoch) -> Result<(), Refusal> {
         let known = self.accepted.max(self.options.reported_epoch);
         if self.accepted == Epoch(0) || epoch.is_in_reach_of(known) {
@@ -112,9 +112,9 @@ impl Learner {
     /// First, records of epoch 0 come from a standalone server. Two standalone servers use the same zxids for different
     /// records, so such data is foreign unless both ids are known and equal.
     ///
-    /// Second, data from Apache or from earlier releases has no id. Such data is foreign if the leader's id shows that
-    /// the leader's history began with an empty tree or with a restore. That history has had an id from its start, so a
-    /// server without an id cannot be part of it.
+    /// Second, data from Apache or from earlier releases has no id. Such data is foreign if the leader's history began
+    /// with an empty tree or with a restore, which the leader's id shows. Such a history has had an id from its start,
+    /// so data without an id cannot belong to it.
     pub fn is_of_another_history(&self) -> bool {
         let is_alone = self.current == Epoch(0) && self.last_logged > Zxid::ZERO;
         let (own, leaders) = (self.told_history(), self.leaders_history);
@@ -124,8 +124,8 @@ impl Learner {
             || is_alone && (own != leaders || own == HistoryId::UNKNOWN)
     }
 
-    /// Whether this server has data, and the leader's history is younger: it started from an empty tree after this
-    /// server's history had begun.
+    /// Whether this server has data, and the leader's history is younger than this server's. A history is younger if it
+    /// started from an empty tree after the other one had begun.
     pub fn has_younger_leader(&self) -> bool {
         self.last_logged > Zxid::ZERO && self.leaders_history.is_younger_than(self.options.history)
     }
@@ -146,9 +146,11 @@ impl Learner {
         self.acknowledge_epoch(Some(self.current));
     }
 
-    /// Sends ACKEPOCH with the current epoch, or with -1 if the leader must not count this learner.
+    /// Sends ACKEPOCH with the current epoch. Sends -1 instead if this learner must not count toward the quorum that
+    /// establishes the new epoch.
     fn acknowledge_epoch(&mut self, current: Option<Epoch>) {
-        // With `want_snapshot`, the leader cannot see whether this learner is ahead, so it must not count the learner.
+        // With `want_snapshot`, this learner hides its last zxid. The leader then cannot tell whether the learner is
+        // ahead, so it must not count the learner toward a quorum.
         let (current, last) = if self.options.want_snapshot { (None, HIDDEN) } else { (current, self.last_logged) };
         let current =
             current.filter(|_| self.options.is_counted).map_or(-1, |epoch| i32::try_from(epoch.0).unwrap_or(-1));

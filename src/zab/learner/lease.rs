@@ -1,5 +1,5 @@
-//! The learner's lease, which limits how long it may answer reads. A learner may keep answering an ended session for at
-//! most two ticks.
+//! The learner's lease, which limits how long it may answer reads. After a session has ended, a learner may keep
+//! answering that session's reads for at most two ticks.
 //!
 //! A packet from the leader does not show that this server is up to date. The packet may have waited in a backlog, or
 //! in the socket while this process was suspended. So the learner sends the leader a lease request every half tick. The
@@ -50,8 +50,8 @@ impl Learner {
         }
     }
 
-    /// When the next lease request is due. Requests do not wait for earlier answers, so a slow link leaves no gap
-    /// between leases.
+    /// When the next lease request is due. The learner sends it even if earlier requests are unanswered, so that a slow
+    /// link causes no gap between leases.
     pub(super) fn asks_at(&self) -> Option<Instant> {
         let may_ask = self.phase == LearnerPhase::Following && self.lease.questions.len() < QUESTIONS_MAX;
         may_ask.then_some(self.lease.next_question)

@@ -8,12 +8,12 @@
 //! - The learner acknowledges NEWLEADER before it acknowledges any proposal.
 //! - Packets are queued while a synchronization step waits for the disk.
 //!
-//! Installing a large snapshot may take minutes. Meanwhile the learner sends PING twice a tick if the leader accepts
-//! such pings ([`crate::wire::quorum::LeaderInfo::takes_signs`]), and the leader sends nothing until the snapshot is
-//! installed. An Apache leader does not accept them, and closes the link after `initLimit`.
+//! Installing a large snapshot may take minutes, and the leader sends nothing during that time. The learner sends PING
+//! twice per tick meanwhile, if the leader accepts such pings ([`crate::wire::quorum::LeaderInfo::takes_signs`]). An
+//! Apache leader does not accept them, and closes the link after `initLimit`.
 //!
-//! A record goes first to the log ([`LearnerAction::Append`]) and is applied when it is committed ([`LearnerAction::Commit`]).
-//! Its bytes stay with the caller between the two.
+//! A record goes first to the log ([`LearnerAction::Append`]) and is applied when it is committed
+//! ([`LearnerAction::Commit`]). The caller keeps the record's bytes between these two actions.
 
 mod follow;
 mod handshake;
@@ -46,22 +46,23 @@ const INSTALLING_BYTES_MAX: usize = 8 << 20;
 pub enum LearnerAction {
     /// Durably save the given epochs, then call [`Learner::epochs_saved`].
     SaveEpochs {
-        /// acceptedEpoch, if it changes.
+        /// The new `acceptedEpoch`, or `None` if it is unchanged.
         accepted: Option<Epoch>,
-        /// currentEpoch, if it changes.
+        /// The new currentEpoch, or `None` if it is unchanged.
         current: Option<Epoch>,
     },
     /// Send a packet to the leader.
     Send(QuorumPacket),
-    /// Append the record to the log, and report with [`Learner::durable`]. Keep the record until a `Commit` covers it.
+    /// Append the record to the log, and call [`Learner::durable`] once it is durable. Keep the record until a `Commit`
+    /// covers it.
     Append(Zxid, Bytes),
-    /// Apply all unapplied records up to this zxid, in order. While following, that is one record. At the start of
-    /// synchronization, it is the part of the log that the tree lacks.
+    /// Apply all unapplied records up to this zxid, in order. In normal operation, the action covers one record. At the
+    /// start of synchronization, it covers all logged records that the tree does not contain yet.
     Commit(Zxid),
     /// Durably truncate the log after `to`, and drop the records kept for `Commit`. If the tree is ahead of `to`,
     /// rebuild it from disk. Answer with [`Learner::truncated`].
     Truncate {
-        /// The last zxid that stays.
+        /// The zxid of the last record to keep.
         to: Zxid,
     },
     /// The next bytes on the link are a snapshot as of `zxid`. Read it into a separate state, call
@@ -79,17 +80,19 @@ pub enum LearnerAction {
         /// The zxid in the SNAP packet.
         zxid: Zxid,
     },
-    /// This configuration (`Membership::to_text`) was proposed. It becomes the last seen configuration, so from now on
-    /// a quorum is needed in both it and the active one. This action precedes the `Append` of the reconfiguration's
-    /// record. The caller must make the configuration durable no later than that record. If the configuration came with
-    /// NEWLEADER (`is_awaited`), answer with [`Learner::configuration_saved`] once it is durable.
+    /// The leader has proposed this configuration (in the format of `Membership::to_text`). It becomes the last seen
+    /// configuration. From now on, a quorum is needed in both the proposed and the active configuration. This action
+    /// precedes the `Append` of the reconfiguration's record. The caller must make the configuration durable no later
+    /// than that record. If the configuration came with NEWLEADER (`is_awaited`), call [`Learner::configuration_saved`]
+    /// once it is durable.
     ConfigurationSeen {
-        /// The configuration.
+        /// The proposed configuration, as text.
         text: Bytes,
         /// Whether the learner waits until the configuration is durable.
         is_awaited: bool,
     },
-    /// This configuration is now active. Comes after the `Commit` of its record, or before `Serving`.
+    /// This configuration is now active. This action follows the `Commit` of the reconfiguration's record, or precedes
+    /// `Serving`.
     ConfigurationActivated {
         /// The configuration.
         text: Bytes,
@@ -98,12 +101,14 @@ pub enum LearnerAction {
     },
     /// Synchronization is complete: serve clients.
     Serving {
-        /// The leader's epoch.
+        /// The oldest outstanding `sync` request of this server's clients is complete. All earlier commits have already
+        /// been passed to the caller.
         epoch: Epoch,
     },
-    /// The oldest sync of this server's clients is done. All earlier commits have been emitted.
+    /// The oldest unanswered `sync` request from this server's clients is complete. The learner has already emitted all
+    /// commits that came before it.
     SyncDone,
-    /// The leader's answer about a session.
+    /// The leader's answer to a request to revalidate a session.
     Revalidated {
         /// The session id.
         session: SessionId,
@@ -115,20 +120,21 @@ pub enum LearnerAction {
         /// The session id.
         session: SessionId,
     },
-    /// Replaces [`LearnerAction::Revalidated`] if the session stays alive but this server is not allowed to own it.
-    /// Close the client's connection.
+    /// Reported instead of [`LearnerAction::Revalidated`] if the session stays alive but this server is not allowed to
+    /// own it. The caller must close the client's connection.
     Withheld {
         /// The session id.
         session: SessionId,
     },
-    /// Call [`Learner::touches`] at once with the sessions touched since the last call.
+    /// The caller must immediately call [`Learner::touches`] with the sessions that were active since the previous
+    /// call.
     TouchesWanted,
     /// Close the link and start an election. This is the last action.
     Abandon {
         /// The reason, for the log message.
         why: String,
-        /// The leader's records do not match the local history. Set [`Options::want_snapshot`] for the next attempt
-        /// only.
+        /// Whether the leader's records conflict with the local history. If so, set [`Options::want_snapshot`] for the
+        /// next attempt only.
         want_snapshot: bool,
     },
 }
@@ -142,21 +148,21 @@ pub enum LearnerPhase {
     AwaitLeaderInfo,
     /// acceptedEpoch is being saved.
     SavingAccepted,
-    /// Waits for DIFF, TRUNC or SNAP.
+    /// The learner waits for DIFF, TRUNC or SNAP.
     AwaitPlan,
     /// The log is being truncated.
     Truncating,
-    /// A snapshot is being read.
+    /// A snapshot is being received from the leader.
     ReceivingSnapshot,
     /// A snapshot is being installed.
     Installing,
-    /// Receives records until NEWLEADER.
+    /// The learner is receiving records, until NEWLEADER arrives.
     Synchronizing,
-    /// The history is being made durable.
+    /// The transactions received from the leader are being made durable.
     SavingHistory,
     /// currentEpoch is being saved.
     SavingCurrent,
-    /// NEWLEADER is acknowledged.
+    /// The learner has acknowledged NEWLEADER and waits for UPTODATE.
     AwaitUpToDate,
     /// Synchronized with the leader.
     Following,
@@ -187,7 +193,8 @@ pub struct Learner {
     leaders_key: KeyUse,
     /// When the last packet arrived or the last disk operation completed.
     heard: Instant,
-    /// Whether the leader accepts keep-alive pings during disk operations, and when the last one was sent.
+    /// `gives_signs` is true if the leader accepts keep-alive pings while this learner waits for its disk. `sign_given`
+    /// is the time of the last such ping.
     gives_signs: bool,
     sign_given: Instant,
     /// The zxid at which synchronization began. This server already has all records up to it.
@@ -199,26 +206,28 @@ pub struct Learner {
     /// committed.
     unlogged: VecDeque<(Zxid, Bytes)>,
     committed_count: usize,
-    /// In the log, not committed.
+    /// Proposals that are in the log but not yet committed.
     pending: VecDeque<Zxid>,
-    /// In the log, to be acknowledged once they are durable.
+    /// Records that were appended to the log and will be acknowledged once they are durable.
     unacknowledged: VecDeque<Zxid>,
     /// The configurations of appended but uncommitted reconfigurations.
     proposed_configurations: VecDeque<(Zxid, Bytes)>,
-    /// The designated leader of each committed reconfiguration that is not activated yet.
+    /// For each reconfiguration that is committed but not yet activated: its zxid, and the leader that it designates.
     activations: VecDeque<(Zxid, ServerId)>,
-    /// NEWLEADER's configuration, which UPTODATE activates. `None` if it is uncommitted.
+    /// The configuration that came with NEWLEADER, to be activated at UPTODATE. `None` if that configuration is not
+    /// committed yet.
     leaders_configuration: Option<Bytes>,
-    /// NEWLEADER's configuration is being saved.
+    /// Whether the learner is waiting for the configuration from NEWLEADER to be saved.
     awaits_configuration: bool,
     /// Whether the ACK of UPTODATE is held back until the caller calls [`Learner::history_is_proven`].
     owes_proof: bool,
-    /// Packets that wait for the disk.
+    /// Packets from the leader that cannot be handled until a disk operation completes.
     inbox: VecDeque<QuorumPacket>,
     waiting_bytes: usize,
-    /// The leader's pings that are not answered yet. Each answer needs the list of touched sessions from the caller.
+    /// The leader's pings that are not answered yet. For each answer, the caller must supply the list of recently
+    /// active sessions.
     pings: VecDeque<QuorumPacket>,
-    /// Syncs of clients that the leader has not answered.
+    /// The number of clients' `sync` requests that the leader has not answered yet.
     syncs: usize,
     lease: Lease,
     actions: VecDeque<LearnerAction>,
@@ -330,7 +339,7 @@ impl Learner {
         self.heard = now;
     }
 
-    /// The link is gone.
+    /// Handles the loss of the connection to the leader.
     pub fn closed(&mut self) {
         self.abandon("the leader's connection was closed");
     }
@@ -366,23 +375,24 @@ impl Learner {
         }
     }
 
-    /// Sends a keep-alive ping with this learner's progress, if the leader accepts them.
+    /// Sends a keep-alive ping with this learner's progress, if the leader accepts such pings.
     fn give_sign(&mut self, zxid: Zxid) {
         if self.gives_signs {
             self.send(QuorumPacket::new(PacketType::PING, zxid));
         }
     }
 
-    /// Whether the caller should read slowly from the leader until the disk operation completes. Records that wait for
-    /// a COMMIT or for UPTODATE never cause back-pressure, because the learner must keep reading to receive those
-    /// packets.
+    /// Whether the caller should read slowly from the leader until the learner's current disk operation completes.
+    /// Records that wait for a COMMIT or for UPTODATE never cause back-pressure, because the learner must keep reading
+    /// to receive those packets.
     pub const fn is_full(&self) -> bool {
         let is_installing = matches!(self.phase, LearnerPhase::Installing) && self.gives_signs;
         let bytes_max = if is_installing { INSTALLING_BYTES_MAX } else { WAITING_BYTES_MAX / 4 };
         self.phase.is_blocked() && self.waiting_bytes > bytes_max
     }
 
-    /// Whether the caller should almost stop reading, because the backlog is approaching its limit.
+    /// Whether the backlog is approaching its limit. If so, the caller should pause for a long time between reads from
+    /// the leader.
     pub const fn is_nearly_overfull(&self) -> bool {
         self.phase.is_blocked() && self.waiting_bytes > WAITING_BYTES_MAX / 2
     }
@@ -397,7 +407,7 @@ impl Learner {
         }
     }
 
-    /// Reports the epochs that are now durable.
+    /// Tells the learner that these epochs are now durable.
     pub fn epochs_saved(&mut self, now: Instant, accepted: Epoch, current: Epoch) {
         match self.phase {
             LearnerPhase::SavingAccepted if accepted >= self.epoch => self.accepted_is_saved(now),
@@ -406,15 +416,15 @@ impl Learner {
         }
     }
 
-    /// Lets the leader count this server towards quorums. Call it after durably recording that the history has every
-    /// write that this server ever acknowledged.
+    /// Lets the leader count this server towards quorums. Call it after durably recording that this server's history
+    /// contains every write that the server ever acknowledged.
     pub fn history_is_proven(&mut self) {
         if std::mem::take(&mut self.owes_proof) {
             self.send(QuorumPacket::new(PacketType::ACK, Zxid::new(self.epoch, 0)));
         }
     }
 
-    /// The configuration that came with NEWLEADER is durable, or there is nothing to save.
+    /// Call this when the configuration that came with NEWLEADER is durable, or if there is no configuration to save.
     pub fn configuration_saved(&mut self, now: Instant) {
         if std::mem::take(&mut self.awaits_configuration) && self.phase == LearnerPhase::SavingHistory {
             self.heard = now;
@@ -452,12 +462,12 @@ impl Learner {
         self.leaders_history
     }
 
-    /// The leader's reported use of the session password key.
+    /// How the leader uses the session password key, according to its own report.
     pub const fn leaders_key(&self) -> KeyUse {
         self.leaders_key
     }
 
-    /// The last record given to the log.
+    /// The zxid of the last record that was passed to the log.
     pub const fn appended(&self) -> Zxid {
         self.appended
     }

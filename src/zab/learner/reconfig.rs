@@ -1,5 +1,5 @@
-//! Proposal and activation of configurations on a learner, except for the one in NEWLEADER (`Learner.syncWithLeader`,
-//! `Follower.processPacket`, `Observer.processPacket`).
+//! How a learner handles proposed configurations and activates them. The configuration in NEWLEADER is handled
+//! elsewhere. In Apache, see `Learner.syncWithLeader`, `Follower.processPacket` and `Observer.processPacket`.
 
 use bytes::Bytes;
 

@@ -46,7 +46,8 @@ impl Learner {
                 );
                 Err(Refusal::gap(why))
             }
-            // Request a snapshot instead. It shows which data would be lost, and installing it keeps the old files.
+            // Reject this TRUNC and request a snapshot. A snapshot shows which data would be lost, and installing it
+            // keeps the old files.
             PacketType::TRUNC if self.is_suspect_rollback(zxid) => {
                 Err(Refusal::gap(format!("received TRUNC to {zxid} from a leader that may have lost its data")))
             }
@@ -79,8 +80,9 @@ impl Learner {
 
     /// Reports that the log is durably truncated. `last` is its last record, or its base if it is empty.
     ///
-    /// If the log does not end at the requested zxid, the next attempt asks for a snapshot (ZOOKEEPER-1154,
-    /// ZOOKEEPER-3701). The log may end earlier only if that zxid is the start of an epoch, which has no record.
+    /// If the log does not end at the requested zxid, the learner gives up and asks for a snapshot when it reconnects
+    /// (ZOOKEEPER-1154, ZOOKEEPER-3701). There is one exception: the log may end earlier if the requested zxid is the
+    /// start of an epoch, because no record has such a zxid.
     pub fn truncated(&mut self, now: Instant, last: Zxid) {
         if self.phase != LearnerPhase::Truncating {
             return;
@@ -111,7 +113,7 @@ impl Learner {
         }
     }
 
-    /// Handles a packet after DIFF, TRUNC or SNAP, up to UPTODATE.
+    /// Handles one of the packets that follow DIFF, TRUNC or SNAP. The last such packet is UPTODATE.
     pub(super) fn sync_packet(&mut self, now: Instant, packet: QuorumPacket) -> Result<(), Refusal> {
         let is_before_new_leader = self.phase == LearnerPhase::Synchronizing;
         match packet.kind {
@@ -155,11 +157,11 @@ impl Learner {
             _ => Ok(()),
         }
     }
-    /// Rejects a configuration whose version is implausibly high. Versions are zxids and never decrease, so no later
-    /// leader could replace such a configuration.
+    /// Rejects a configuration whose version is implausibly high. A configuration's version is a zxid and never
+    /// decreases, so no later leader could replace such a configuration.
     ///
-    /// The epoch in the version may still be slightly above the leader's epoch. That happens if the leader's data was
-    /// restored to an earlier state, but its configuration files were not.
+    /// A version is accepted if its epoch is only slightly above the leader's epoch. Such a version occurs if the
+    /// leader's data was restored to an earlier state, but its configuration files were not.
     fn check_version(&self, text: &[u8]) -> Result<(), Refusal> {
         let version = Zxid(version_of(text).unwrap_or(0));
         if !self.options.reconfig_enabled || version.epoch().is_in_reach_of(self.epoch) {
@@ -186,7 +188,7 @@ impl Learner {
             .is_some_and(|version| version.epoch() == self.epoch && version.counter() > 0 && version > self.appended)
     }
 
-    /// The last proposal received.
+    /// The zxid of the last proposal received from the leader, whether or not it has been appended to the log.
     fn last_queued(&self) -> Zxid {
         self.unlogged.back().map_or(self.appended, |(zxid, _)| *zxid)
     }
@@ -194,7 +196,8 @@ impl Learner {
     fn sync_proposal(&mut self, zxid: Zxid, data: Option<Bytes>) -> Result<(), Refusal> {
         let record = record_of(zxid, data)?;
         if zxid <= self.base {
-            // Skip a record that this server has. An Apache leader's snapshot can overlap the records sent after it.
+            // Skip a record that this server already has. An Apache leader's snapshot can overlap the records sent
+            // after it.
             return Ok(());
         }
         let last = self.last_queued();
@@ -231,7 +234,8 @@ impl Learner {
 
     fn sync_inform(&mut self, zxid: Zxid, data: Option<Bytes>) -> Result<(), Refusal> {
         if self.unlogged.get(self.committed_count).is_none_or(|(next, _)| *next != zxid) {
-            // This INFORM matches no queued proposal. Drop the uncommitted proposals and use the INFORM's record.
+            // This INFORM is not for the next queued proposal. Drop the uncommitted proposals and use the INFORM's
+            // record.
             self.drop_uncommitted();
             self.sync_proposal(zxid, data)?;
         }
@@ -248,7 +252,8 @@ impl Learner {
     fn log_committed(&mut self) {
         let is_behind_new_leader = self.phase == LearnerPhase::AwaitUpToDate;
         while let Some((_, record)) = self.unlogged.front().filter(|_| self.committed_count > 0) {
-            // A reconfiguration must wait for UPTODATE, which first activates the older configuration from NEWLEADER.
+            // A reconfiguration must wait for UPTODATE, because the older configuration from NEWLEADER must be
+            // activated first, and UPTODATE activates it.
             if is_behind_new_leader && configuration_of(record).is_some() {
                 return;
             }
@@ -268,7 +273,8 @@ impl Learner {
         }
     }
 
-    /// Continues once the history is durable. The order is: history, then currentEpoch, then the ACK.
+    /// Continues the synchronization if the history is durable by now. The learner must first make its history durable,
+    /// then save currentEpoch, and only then acknowledge NEWLEADER.
     pub(super) fn history_may_be_durable(&mut self, now: Instant) {
         if self.durable < self.appended || self.awaits_configuration {
             return;
@@ -324,8 +330,8 @@ fn version_of(text: &[u8]) -> Option<i64> {
     membership.map(|membership| membership.version)
 }
 
-/// Validates a proposal's record, whose zxid must match the packet's. The record is fully decoded before it is logged,
-/// because an invalid one would prevent this server from restarting.
+/// Validates a proposal's record, whose zxid must equal the packet's. The record is fully decoded before it is logged,
+/// because an invalid record in the log would prevent this server from restarting.
 pub(super) fn record_of(zxid: Zxid, data: Option<Bytes>) -> Result<Bytes, Refusal> {
     let record = data.as_deref().map(|data| TxnRecord::decode(data).map(|record| record.header.zxid));
     match (data, record) {

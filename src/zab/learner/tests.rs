@@ -76,7 +76,8 @@ fn is_abandoned(actions: &[LearnerAction], words: &str) -> bool {
     matches!(actions.last(), Some(LearnerAction::Abandon { why, .. }) if why.contains(words))
 }
 
-/// A learner with a log up to (4,7) and current epoch 4 that has registered with the leader of epoch 5.
+/// Returns a learner that has registered with the leader of epoch 5. Its log ends at zxid (4,7), and its current epoch
+/// is 4.
 fn registered(observer: bool) -> Learner {
     let mut learner = Learner::new(options(), NOW, observer, ServerId(1), Epoch(4), Epoch(4), zxid(4, 7));
     learner.connected(NOW);
@@ -410,12 +411,12 @@ fn zk1154_zk3701_a_truncation_that_ends_at_the_wrong_zxid_forces_a_snapshot() {
         let caused = actions(&mut learner);
         assert!(matches!(caused[..], [LearnerAction::Abandon { want_snapshot: true, .. }]), "{last}: {caused:?}");
     }
-    // The start of an epoch has no record, so the log ends before that zxid.
+    // A zxid with counter 0 has no log record, so a log truncated to it ends at an earlier zxid.
     let mut learner = registered(false);
     feed(&mut learner, [packet(PacketType::TRUNC, zxid(4, 0))]);
     learner.truncated(NOW, zxid(3, 9));
     assert_eq!(feed(&mut learner, [proposal(zxid(5, 1))]), [LearnerAction::Commit(zxid(4, 0))]);
-    // The log cannot be truncated to a zxid that it does not reach.
+    // The log cannot be truncated to a zxid beyond its end.
     let mut learner = registered(false);
     assert!(is_abandoned(&feed(&mut learner, [packet(PacketType::TRUNC, zxid(4, 8))]), "while the log ends"));
 }
@@ -464,7 +465,8 @@ fn progress_pings_are_sent_during_installation_if_the_leader_supports_them() {
             assert_eq!(signs.len(), usize::from(accepts));
             assert!(signs.iter().all(|action| *action == sign(INSTALLING)), "{signs:?}");
         }
-        // The learner slows its reading only for our leader. An Apache leader would have to buffer the unsent records.
+        // The learner applies back-pressure only if the leader also runs this implementation. An Apache leader would
+        // have to buffer the unsent records.
         let data = long_record(zxid(4, 21), INSTALLING_BYTES_MAX);
         learner.packet(NOW, QuorumPacket::with_data(PacketType::PROPOSAL, zxid(4, 21), data));
         assert_eq!(learner.is_full(), accepts);
@@ -488,15 +490,16 @@ fn new_leader_must_match_the_epoch_and_carries_the_configuration() {
     let mut learner = in_diff(false);
     let text = Bytes::from_static(b"version=500000000");
     let caused = feed(&mut learner, [QuorumPacket::with_data(PacketType::NEWLEADER, START, text.clone())]);
-    // The configuration is also saved before NEWLEADER is acknowledged. From then on, quorums need both configurations.
+    // The learner saves the proposed configuration before it acknowledges NEWLEADER. From then on, a quorum is needed
+    // in both the old and the new configuration.
     assert_eq!(caused, [LearnerAction::ConfigurationSeen { text, is_awaited: true }]);
     learner.configuration_saved(NOW);
     assert_eq!(actions(&mut learner), [SAVE_CURRENT]);
 }
 
-/// A configuration proposed in the leader's own term may never commit, so UPTODATE does not activate it. UPTODATE
-/// activates a configuration of any other epoch. That epoch can even be later than the leader's, if an Apache leader's
-/// data was wiped but its configuration files were kept.
+/// UPTODATE does not activate a configuration that was proposed in the leader's current epoch, because that proposal
+/// may never commit. It does activate a configuration from any other epoch, even a later one. A later epoch occurs if
+/// an Apache leader's data was wiped but its configuration files were kept.
 #[test]
 fn up_to_date_activates_the_leaders_configuration_unless_its_term_proposed_it() {
     for (version, is_activated) in [("500000000", true), ("500000007", false), ("400000007", true), ("900000007", true)]
@@ -623,7 +626,8 @@ fn packets_in_the_wrong_phase_are_refused() {
     assert!(is_abandoned(&feed(&mut learner, [up_to_date()]), "unexpected packet UPTODATE"));
     let mut learner = registered(false);
     assert!(is_abandoned(&feed(&mut learner, [proposal(zxid(4, 8))]), "instead of DIFF, TRUNC or SNAP"));
-    // The bytes after SNAP are not a packet, so they cannot wait until the disk is ready.
+    // While the learner waits for its disk, it queues incoming packets. SNAP is rejected instead, because the snapshot
+    // bytes that follow it are not packets.
     let mut learner = in_diff(false);
     feed(&mut learner, [proposal(zxid(4, 8)), commit(zxid(4, 8)), new_leader()]);
     assert!(is_abandoned(&feed(&mut learner, [packet(PacketType::SNAP, START)]), "unexpected packet SNAP"));
@@ -671,8 +675,8 @@ fn a_record_that_cannot_be_read_is_not_logged() {
     }
 }
 
-/// An accepted epoch is permanent. Accepting the highest one would keep this server from ever following or leading
-/// again.
+/// A server can never go back to an epoch below the one that it accepted. If it accepted the highest possible epoch, it
+/// could never follow or lead again.
 #[test]
 fn an_epoch_above_the_maximum_is_refused() {
     for (epoch, is_good) in [(crate::zab::EPOCH_MAX, true), (Epoch(crate::zab::EPOCH_MAX.0 + 1), false)] {
@@ -707,7 +711,8 @@ fn a_large_epoch_increase_is_refused_unless_a_quorum_reports_it() {
     assert!(follows(0, 0, late + 1), "a new server may join any ensemble");
 }
 
-/// A configuration's version never decreases, so no later leader could replace one with a far too high version.
+/// A configuration's version never decreases. So if a learner accepted a configuration whose version is far too high,
+/// no later leader could replace it.
 #[test]
 fn a_configuration_that_no_leader_can_replace_is_refused() {
     for (epoch, is_good) in [(EPOCH.0 + Epoch::LEAP_MAX, true), (EPOCH.0 + Epoch::LEAP_MAX + 1, false)] {
@@ -753,7 +758,7 @@ fn the_lease_starts_when_the_answered_request_was_sent() {
     learner.renew_lease(NOW);
     learner.renew_lease(NOW);
     assert_eq!(actions(&mut learner), [question()]);
-    // The process is suspended, and the answer waits in the socket.
+    // Simulate a suspended process: the learner reads the leader's answer ten ticks late.
     let woken = NOW + tick * 10;
     learner.renew_lease(woken);
     learner.packet(woken, answer());
@@ -762,7 +767,8 @@ fn the_lease_starts_when_the_answered_request_was_sent() {
     assert_eq!(learner.serves_until(), woken + lease);
 }
 
-/// Seed 125269 of the simulator: packets arrive all the time, but each has waited in a long backlog.
+/// A learner receives packets continuously, but each has waited in a long backlog. Such packets must not renew its
+/// lease (seed 125269 of the simulator).
 #[test]
 fn a_lagging_learner_loses_its_lease() {
     let (step, lease) = (Duration::from_millis(100), Duration::from_secs(3));

@@ -25,8 +25,9 @@ impl Cluster {
         self.committed(id, epoch, &log);
     }
 
-    /// Checks agreement and total order: the records that a leader has committed must extend the cluster's committed
-    /// history. They may also be only a prefix of that history, because a replaced leader can receive its ACKs late.
+    /// Checks agreement and total order. The records that a leader has committed must either extend the cluster's
+    /// committed history or be a prefix of it. A prefix is possible because a replaced leader can receive its ACKs
+    /// late.
     pub(super) fn check_leader(&mut self, id: ServerId, epoch: Epoch) {
         let tree = self.nodes[&id].log[..self.nodes[&id].applied].to_vec();
         self.committed(id, epoch, &tree);
@@ -71,8 +72,8 @@ impl Cluster {
         );
     }
 
-    /// Checks that after a sync, a server shows every transaction that was committed on any server before the sync was
-    /// requested.
+    /// Checks that a server is up to date when it answers a `sync` request. It must have applied every transaction that
+    /// any server had committed before the request.
     pub(super) fn check_sync(&mut self, id: ServerId) {
         self.marks.syncs += 1;
         let node = self.node(id);

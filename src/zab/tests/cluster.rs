@@ -1,10 +1,10 @@
 //! Several servers with their leaders and learners, wired by a seeded scheduler. Only unit tests use it.
 //!
-//! A server is a log, epoch files and a disk that processes a queue in order. Its tree is the applied part of the log.
-//! A crash keeps completed operations and a random part of the queue, and loses everything else. Each link is FIFO, but
-//! different links are not ordered. A cut link loses its messages, and each end notices at a different time. There is
-//! no real election: the scheduler picks the leader, and sometimes picks a wrong one, because safety must not depend on
-//! elections. Time advances at random.
+//! A simulated server consists of a log, epoch files and a disk that executes queued operations in order. The applied
+//! part of the log stands in for its tree. A crash keeps the completed operations and a random part of the queue, and
+//! loses everything else. Each link is FIFO, but there is no order between links. A cut link loses its messages, and
+//! its two ends notice the cut at different times. There is no real election: the scheduler picks the leader. It
+//! sometimes picks a wrong one, because safety must not depend on elections. Time advances in random steps.
 //!
 //! `canonical` lists all committed transactions in order. It only grows, and the `checkers` compare all logs with it.
 
@@ -97,7 +97,7 @@ pub(super) struct Node {
     pub(super) applied: usize,
     observer: bool,
     want_snapshot: bool,
-    /// The length of `canonical` when each pending sync was requested.
+    /// For each unanswered `sync` request: how many transactions had been committed when it was made.
     pub(super) syncs: VecDeque<usize>,
 }
 
@@ -262,7 +262,7 @@ impl Cluster {
                 if idle >= 3 {
                     return;
                 }
-                // The servers agree. Check that the cluster can still serve writes and syncs.
+                // The servers agree. Send more writes and syncs, which the cluster must still be able to serve.
                 self.some_client_writes();
                 self.some_client_syncs();
                 idle += 1;
@@ -311,7 +311,7 @@ impl Cluster {
         self.nodes.iter().map(node).collect::<Vec<_>>().join("; ")
     }
 
-    // The events that the scheduler chooses from.
+    // The following methods are the events that the scheduler chooses from.
 
     fn deliver_somewhere(&mut self) {
         let full: Vec<_> = self
@@ -380,7 +380,8 @@ impl Cluster {
         self.carry_out(receiver);
     }
 
-    /// One end is gone. The other notices after the messages that are already in flight.
+    /// Closes one end of a link. The other end notices this after it has received the messages that are already in
+    /// flight.
     fn hang_up(&mut self, id: LinkId, at_leader: bool) {
         let Some(wire) = self.wires.get_mut(&id) else { return };
         let (own, other) = if at_leader {
@@ -494,7 +495,7 @@ impl Cluster {
             learner.request(SessionId(7), 1, OpCode::CREATE, Bytes::from_static(b"/a"), Vec::new());
             return self.carry_out(id);
         }
-        // Mostly write to the newest leader. A replaced leader then often stays idle, which the runs should cover.
+        // Send most writes to the newest leader, so that the runs also cover a replaced leader that receives no writes.
         let newest = self.ids().into_iter().filter(|id| is_ready(&self.nodes[id])).max_by_key(|id| self.summary(*id));
         let chosen = if self.random.chance(80) { newest } else { self.pick(is_ready) };
         if let Some(id) = chosen {
@@ -628,7 +629,7 @@ impl Cluster {
         let piece = if self.random.chance(50) { 1 } else { usize::MAX };
         let node = self.node(id);
         assert!(node.log == node.disk.log, "a term begins with everything durable");
-        // The whole log is applied, and the ring holds its last records.
+        // The new leader has applied its whole log. Its in-memory `History` holds the last `keep` records.
         node.applied = node.log.len();
         let first = node.log.len().saturating_sub(keep);
         let base = first.checked_sub(1).map_or(Zxid::ZERO, |index| node.log[index].0);

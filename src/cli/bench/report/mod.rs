@@ -28,7 +28,7 @@ const FIELDS: [&str; 12] = [
     "timeline",
 ];
 
-/// Reads the runs and writes the page.
+/// Reads the result files of the runs and writes the HTML report.
 pub(super) fn run(args: &ReportArgs) -> Result<bool, Failure> {
     let mut runs = Vec::new();
     for file in &args.runs {

@@ -13,13 +13,13 @@ use crate::zab::WAITING_BYTES_MAX;
 /// a learner with a slow disk can still join.
 const HELD_BYTES_MAX: u64 = 128 << 20;
 
-/// Replaces `HELD_BYTES_MAX` until the learner has caught up, that is, until it serves clients and has emptied its
-/// backlog once. This limit is higher, because all records received during a long disk operation, such as installing a
-/// snapshot, enter the backlog at once.
+/// The backlog limit while the learner is catching up. `HELD_BYTES_MAX` applies once the learner serves clients and has
+/// emptied its backlog for the first time. This limit is higher, because all records received during a long disk
+/// operation, such as installing a snapshot, enter the backlog at once.
 const HELD_AT_FIRST_BYTES_MAX: u64 = HELD_BYTES_MAX + WAITING_BYTES_MAX as u64;
 
-/// Backlog in bytes above which a learner that is still catching up reads slowly. The writes made during a snapshot
-/// transfer arrive right after it, possibly faster than the disk can log them.
+/// A learner that is still catching up reads slowly while its backlog exceeds this many bytes. The reason is that
+/// writes made during a snapshot transfer arrive right after the snapshot, possibly faster than the disk can log them.
 pub(crate) const HELD_SLOW_BYTES: u64 = HELD_BYTES_MAX / 4;
 
 /// Collects records into batches, and holds the batches until the log has space.
@@ -38,8 +38,8 @@ impl Backlog {
     pub(super) fn push(&mut self, zxid: Zxid, record: &[u8]) {
         self.open.push(zxid, record);
         self.open_records += 1;
-        // Limit the batch size, or the batch might never fit into the log. Very many records can arrive in one event
-        // loop turn, but the log never offers more than two segments of space.
+        // Limit the batch size, or the batch might never fit into the log. A very large number of records can arrive in
+        // one turn, but the log never has space for more than two segment files.
         if self.open.cost() >= BATCH_COST_MAX {
             self.hold_open();
         }
@@ -53,10 +53,12 @@ impl Backlog {
         }
     }
 
-    /// Hands the turn's records to the log, as far as they fit. Returns false if the backlog exceeds its limit.
+    /// Hands the records received in this event loop turn to the log, as many as the log has space for. Returns false
+    /// if the backlog exceeds its limit.
     #[must_use]
     pub(super) fn flush(&mut self, core: &mut Core, is_serving: bool) -> bool {
-        // While older batches wait, keep filling the open one. The log queues only a few batches, so keep them large.
+        // While older batches wait, keep filling the open batch. Batches should be large, because the log's queue holds
+        // only a few.
         if self.held.is_empty() {
             self.hold_open();
         }
@@ -67,7 +69,7 @@ impl Backlog {
         is_within_limit || self.held.is_empty()
     }
 
-    /// Appends as many waiting batches as fit into the log. The remaining batches are not acknowledged. If that lasts
+    /// Appends as many waiting batches as fit into the log. The remaining batches are not acknowledged. If they wait
     /// too long, the leader disconnects this follower.
     pub(super) fn append_held(&mut self, core: &mut Core) {
         while let Some((batch, records)) = self.held.pop_front_if(|(batch, _)| core.room().fits(batch.cost())) {

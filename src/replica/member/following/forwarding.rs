@@ -1,4 +1,4 @@
-//! A learner's own clients: forwards their requests to the leader, and answers them from the leader's transactions.
+//! Forwards the requests of a learner's clients to the leader, and builds the responses from the leader's transactions.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -25,7 +25,7 @@ use crate::zab::Learner;
 #[derive(Default)]
 pub(super) struct Forwarding {
     waiting: WaitingLines,
-    /// Reconnecting clients that wait for the leader to revalidate their sessions, in order per session.
+    /// For each session, the reconnecting clients that wait for the leader to revalidate it, in arrival order.
     revalidating: HashMap<SessionId, VecDeque<Returning>, FixedState>,
 }
 
@@ -43,14 +43,14 @@ fn request_session(zab: &mut Learner, session: SessionId, timeout_ms: i32) {
     zab.request(session, 0, OpCode::CREATE_SESSION, body, Vec::new());
 }
 
-/// Writes and `sync`.
+/// The methods that forward writes and `sync` requests to the leader.
 impl Forwarding {
     /// Whether this session has requests that wait for the leader.
     pub(super) fn owes_answers(&self, session: SessionId) -> bool {
         self.waiting.has_line(session)
     }
 
-    /// How many `sync` requests wait.
+    /// The number of `sync` requests that wait for the leader's response.
     pub(super) fn pending_syncs(&self) -> usize {
         self.waiting.syncs()
     }
@@ -58,7 +58,7 @@ impl Forwarding {
     /// Forwards a client request to the leader, or answers it locally in request order.
     pub(super) fn forward_write(&mut self, core: &mut Core, zab: &mut Learner, bodies: &[u8], write: &Write) {
         if self.waiting.has_moved(write.session, write.connection) {
-            // Reject a late request on a connection that the session has left. Apache would have closed it already.
+            // The session has moved to another connection, so close this one. Apache would have closed it already.
             return core.turn_away(write.connection);
         }
         let request = request_of(bodies, write);
@@ -86,15 +86,16 @@ impl Forwarding {
                 } else {
                     self.waiting.push(write.session, waiting);
                 }
-                // Forward the write even if the client has a `sync` pending. The leader answers the `sync` before it
-                // commits the write, so reads between the two still see the state before the write.
+                // Forward the write even if the client's earlier `sync` is still unanswered. The leader answers the
+                // `sync` before it commits the write. So reads that the client sent between these two requests do not
+                // see the write.
                 let (body, identities) = (Bytes::copy_from_slice(request.body), write.identities.to_vec());
                 zab.request(write.session, write.xid.0, write.op, body, identities);
             }
         }
     }
 
-    /// Sends a `sync` for this server's own use, with the id of `session`.
+    /// Sends the leader a `sync` that no client requested. The request carries `session` as its session id.
     pub(super) fn send_own_sync(&mut self, zab: &mut Learner, session: SessionId) {
         let mut path = Vec::new();
         path.put_ustring(CONFIG_PATH);
@@ -102,8 +103,8 @@ impl Forwarding {
         self.waiting.push_own_sync();
     }
 
-    /// Answers the oldest `sync`, once all earlier proposals have been applied. Returns whether this server sent that
-    /// `sync` for itself.
+    /// Answers the oldest `sync`, once all earlier proposals have been applied. Returns true if that `sync` came from
+    /// `send_own_sync` and not from a client.
     pub(super) fn answer_sync(&mut self, core: &mut Core) -> bool {
         match self.waiting.sync_done(core.pipeline().zxid()) {
             Some(SessionId::NONE) => return true,
@@ -118,15 +119,16 @@ impl Forwarding {
     /// segment of the open batch, so that the reads are served from a tree version without the write.
     pub(super) fn prepare_segment(&self, core: &mut Core, record: &[u8]) {
         let Ok(header) = TxnHeader::decode(&mut Reader::new(record)) else { return };
-        // A `closeSession` that needs several transactions begins with a special createSession record. Match it too.
+        // A `closeSession` that needs several transactions begins with a special createSession record. Treat that
+        // record as the start of the client's `closeSession`.
         let asks_for_end = || self.waiting.end_of(header.session).filter(|_| header.op == OpCode::CREATE_SESSION);
         if let Some(waiting) = self.waiting.front(header.session, header.cxid).or_else(asks_for_end) {
             waiting.begin_write(core);
         }
     }
 
-    /// Answers the local client that requested this transaction, and returns whether there was one. If the transaction
-    /// ends a session, closes its connection.
+    /// Answers the local client that requested this transaction, and returns whether there was such a client. If the
+    /// transaction ends a session, closes that session's connection.
     pub(super) fn answer_followed(&mut self, core: &mut Core, followed: &Followed<'_>) -> bool {
         let session = followed.header.session;
         if begins_end(&followed.header, &followed.txn) {
@@ -156,7 +158,7 @@ impl Forwarding {
     }
 }
 
-/// Handshakes.
+/// Forwarding of client handshakes, which create or resume a session.
 impl Forwarding {
     /// Creates or resumes a client's session, asking the leader unless the session is local.
     pub(super) fn forward_connect(&mut self, core: &mut Core, zab: &mut Learner, connect: &Connect) {
@@ -175,8 +177,8 @@ impl Forwarding {
         match core.pipeline_mut().reopen_as_learner(now, session, &password, connect.timeout_ms, connection.owner()) {
             LearnerReopened::Here(reopened) => clients::reply_reopened(core, connection, session, reopened),
             LearnerReopened::AskLeader { timeout_ms } => {
-                // Stop forwarding requests from the old connection. The client may have sent newer ones through another
-                // server since.
+                // Stop forwarding requests from the old connection. In the meantime, the client may have sent newer
+                // requests through another server.
                 self.waiting.moved(session, connection);
                 let returning = Returning { connection, timeout_ms, is_checked: true };
                 self.revalidating.entry(session).or_default().push_back(returning);
@@ -200,8 +202,8 @@ impl Forwarding {
         oldest
     }
 
-    /// Handles a revalidation in which the session is alive, but the leader does not let this server take it over.
-    /// Closes the connection, so that the client tries another server.
+    /// Called when a client reconnects to a live session, but the leader does not let this server take over the
+    /// session. Closes the connection, so that the client tries another server.
     pub(super) fn handle_withheld(&mut self, core: &mut Core, session: SessionId) {
         let Some(Returning { connection, .. }) = self.take_returning(session) else { return };
         if !self.revalidating.contains_key(&session) {
@@ -214,7 +216,7 @@ impl Forwarding {
     pub(super) fn handle_revalidated(&mut self, core: &mut Core, session: SessionId, is_valid: bool) {
         let Some(Returning { connection, timeout_ms, is_checked }) = self.take_returning(session) else { return };
         if !is_checked && !is_valid {
-            // The client has not proven that it owns the session, so leave any existing connection of it untouched.
+            // The client has not proven that it owns the session, so leave the session's existing connection untouched.
             return core.reply(connection, ReplyKind::Refused);
         }
         if !is_checked {
@@ -225,7 +227,8 @@ impl Forwarding {
             // connection.
             self.waiting.forget_requests(session);
         } else {
-            // Forget the invalid session now, as no closeSession will remove it. Otherwise fake ids would leak memory.
+            // Forget the invalid session now, because no closeSession will ever remove it. Otherwise clients could leak
+            // memory by sending made-up session ids.
             self.waiting.forget(session);
         }
         let now = core.now().instant;

@@ -15,29 +15,31 @@ use crate::zab::{Learner, LearnerPhase};
 pub(super) struct Reconfiguration {
     /// The session that requested the last committed reconfiguration, if its client is connected to this server.
     requested_by: Option<SessionId>,
-    /// Whether the open batch holds the response to the `reconfig` request of `requested_by`.
+    /// Whether the open batch holds the response to the `reconfig` request that the session in `requested_by` sent.
     is_answer_open: bool,
-    /// Whether this server waits for confirmation that a quorum has saved its client's reconfiguration.
+    /// Whether this server waits for confirmation that a quorum has saved the configuration that a local client
+    /// requested.
     awaits_quorum: bool,
     leaves: Option<StepDown>,
 }
 
 impl Reconfiguration {
-    /// A local client's reconfiguration is committed, and its answer is in the open batch.
+    /// Records that a local client's reconfiguration is committed, and that the response to it is in the open batch.
     pub(super) const fn note_answer(&mut self, session: SessionId) {
         self.requested_by = Some(session);
         self.is_answer_open = true;
     }
 
-    /// Call this when the open batch is launched. Returns whether the batch must be held back, because it contains the
+    /// Call this when the open batch is closed. Returns whether the batch must be held back, because it contains the
     /// response to a `reconfig` request whose configuration is not yet saved.
     pub(super) fn take_open_answer(&mut self, configurations: &Configurations) -> bool {
         std::mem::take(&mut self.is_answer_open) && (configurations.is_saving() || self.awaits_quorum)
     }
 
-    /// Call this when a configuration is activated. If a local client requested it and the leader is unchanged, returns
-    /// the client's session. The caller must then send a `sync` with that session id, to learn when a quorum has saved
-    /// the configuration. The client's response waits for that `sync`.
+    /// Call this when a configuration is activated. Returns a client's session if that client requested the
+    /// configuration through this server and the leader is unchanged. The caller must then send a `sync` with that
+    /// session id, to learn when a quorum has saved the configuration. The response to the client is held back until
+    /// the leader answers that `sync`.
     ///
     /// The answer to the `sync` proves that a quorum has saved the configuration. The leader sends that answer only
     /// after a quorum has answered a later ping or acknowledged a later proposal. A member does neither until it has
@@ -56,7 +58,8 @@ impl Reconfiguration {
         self.finish_if_saved(cx)
     }
 
-    /// Steps down after the configuration is saved and the client that asked for it has its answer.
+    /// Schedules a step-down. It happens once the configuration is saved and the client that requested the change has
+    /// been answered.
     pub(super) fn leave_when_saved(&mut self, cx: &mut Context<'_>, step_down: StepDown) -> Step {
         self.leaves = Some(step_down);
         self.finish_if_saved(cx)
@@ -66,7 +69,8 @@ impl Reconfiguration {
         self.leaves.is_some()
     }
 
-    /// Answers the client or steps down, if this server and a quorum have saved the configuration.
+    /// Once this server and a quorum have saved the new configuration, answers the client that requested it, or carries
+    /// out the planned step down.
     pub(super) fn finish_if_saved(&mut self, cx: &mut Context<'_>) -> Step {
         if cx.configurations.is_saving() || self.awaits_quorum {
             return Ok(());
@@ -91,10 +95,10 @@ pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u
             ),
         }
     } else {
-        // Skip the check for configurations received before NEWLEADER, because they may be outdated.
+        // Skip `can_keep` for configurations received before NEWLEADER, because they may be outdated.
         let is_current = is_awaited || zab.phase() >= LearnerPhase::AwaitUpToDate;
         if is_current && !can_keep(cx.configurations.active(), text) {
-            // Leave instead of acknowledging, which would promise that this server uses the new configuration.
+            // Stop following. An acknowledgment would promise that this server uses the new configuration.
             cx.abstain();
             return Err(StepDown::because(
                 "the ensemble was reconfigured, and reconfigEnabled is false on this server",
@@ -109,10 +113,10 @@ pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u
 }
 
 /// Whether this server, which has `reconfigEnabled` off, can safely follow the leader while keeping its own
-/// configuration. Such a server never saves another configuration (ZOOKEEPER-3829): the operator must keep the
-/// configuration files of all servers equal. In a reconfigured ensemble, it would acknowledge a configuration that it
-/// forgets on restart. Several such servers could then form a quorum of the old configuration and elect a second
-/// leader. So this server does not follow a reconfigured ensemble, although an Apache server does.
+/// configuration. Such a server never saves another configuration (ZOOKEEPER-3829), so the operator must keep all
+/// configuration files equal. If it followed a reconfigured ensemble, it would acknowledge the new configuration but
+/// forget it on restart. Several such servers could then form a quorum of the old configuration and elect a second
+/// leader. So this server refuses to follow a reconfigured ensemble, unlike an Apache server.
 fn can_keep(own: &Membership, leaders_text: &[u8]) -> bool {
     let theirs = parse(leaders_text);
     if theirs.as_ref().is_some_and(|theirs| theirs.same_members(own)) {

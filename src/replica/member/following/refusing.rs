@@ -7,14 +7,14 @@
 //! the snapshot contains the member's own data ([`View::loss_by`](crate::tree::View::loss_by)).
 //!
 //! Two unrelated histories can also meet in an election, when all servers start together. The election then picks one
-//! by epoch and length. A member with the losing history normally follows the winner, and the storage keeps the
-//! replaced files. There are two exceptions, in which the member refuses to follow. First, a history that began later
-//! never replaces an older one, even if it has reached a later epoch. Second, a standalone server's data is never
-//! replaced, because it has no epoch that a vote could compare.
+//! by epoch and length. A member with the losing history normally follows the winner, and keeps its replaced files on
+//! disk. In two cases the member refuses to follow instead. First, a history that began later never replaces an older
+//! one, even if it has reached a later epoch. Second, a standalone server's data is never replaced, because it has no
+//! epoch that an election could compare.
 //!
 //! A member that has refused keeps its data, serves no clients and sits out elections, so the others continue without
-//! it. It periodically looks for a leader again, without a vote, because the operator may have changed the ensemble's
-//! state.
+//! it. It periodically looks for a leader again, but does not vote. It keeps looking because the operator may have
+//! changed the ensemble's state.
 
 use crate::ids::{Epoch, HistoryId, Zxid};
 use crate::replica::member::advice::{discard_command, names};
@@ -41,20 +41,22 @@ pub(super) fn save_leaders_history(zab: &Learner, cx: &mut Context<'_>) {
     }
 }
 
-/// The local data that this snapshot would delete, if the leader may have a different history.
+/// Returns the local data that would be lost if the leader's snapshot `state` replaced the tree. Returns `None` unless
+/// the leader is suspected of having a different history.
 pub(super) fn loss_by(zab: &Learner, cx: &Context<'_>, state: &Tree) -> Option<Loss> {
     let is_suspect = zab.is_of_another_history() || zab.is_suspect_rollback(state.view().zxid());
     is_suspect.then(|| cx.core.pipeline().view().loss_by(state.view()))?
 }
 
-/// Whether this loss is a reason to refuse the leader.
+/// Whether this server must refuse the leader, because adopting the leader's state would lose the data in `loss`.
 pub(super) fn must_not_lose(zab: &Learner, cx: &Context<'_>, loss: &Loss) -> bool {
     let log_end = cx.core.log_end();
     let was_standalone = log_end > Zxid::ZERO && log_end.epoch().0 == 0;
     // Data without a history id may belong to the leader's history, if all of it was created after that history began.
     let may_be_leaders =
         cx.disk.epochs().history == HistoryId::UNKNOWN && zab.leaders_history().began_by(loss.oldest.0.cast_unsigned());
-    // Do not refuse for different ids alone: after an Apache leader, ids can differ although most znodes are shared.
+    // Different history ids alone are no reason to refuse. After an Apache server has been leader, two members can have
+    // different ids and still share most znodes.
     was_standalone
         || loss.survivors == 0
             && !may_be_leaders
@@ -64,7 +66,8 @@ pub(super) fn must_not_lose(zab: &Learner, cx: &Context<'_>, loss: &Loss) -> boo
 /// The local data that would be lost by following a leader with a different history and an earlier epoch. The handshake
 /// with such a leader fails before it can send a snapshot, so the data is compared with an empty tree.
 pub(super) fn loss_to_younger(zab: &Learner, cx: &Context<'_>) -> Option<Loss> {
-    // If a restore from a snapshot file is incomplete, do not refuse: the member must keep voting and retry soon.
+    // Report no loss while a restore from a snapshot file is incomplete. A loss would make this member refuse the
+    // leader and leave the ensemble, but it must keep voting and retry soon.
     let is_younger = zab.epoch() == Epoch(0)
         && !zab.awaits_restore()
         && zab.leaders_history().contradicts(cx.disk.epochs().history)

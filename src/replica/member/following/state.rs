@@ -1,4 +1,4 @@
-//! [`Following`] connects the ZAB learner to the pipeline, the log and the leader's connection.
+//! [`Following`] connects the ZAB learner to the pipeline, the log and the network link to the leader.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -33,12 +33,12 @@ use crate::zab::{self, Learner, LearnerAction};
 pub(crate) const SLOW_READ_PAUSE: Duration = Duration::from_millis(50);
 
 /// Pause between reads from the leader while synchronization is blocked by a disk operation, which may take minutes.
-/// Everything received in that time stays in memory until the operation completes, so the learner reads slowly. The
-/// leader expects no response in that time.
+/// The learner reads slowly because all data from the leader stays in memory until the operation completes. The leader
+/// expects no response during the operation.
 pub(crate) const STEP_READ_PAUSE: Duration = Duration::from_millis(500);
 
-/// Pause between reads from the leader when the data received during a disk operation has reached half of its memory
-/// limit. The learner then almost stops reading. The pause ends early when the disk operation completes.
+/// Pause between reads from the leader once the data buffered during a disk operation fills half of the memory allowed
+/// for it. The learner then almost stops reading. The pause ends early when the disk operation completes.
 pub(crate) const LONG_READ_PAUSE: Duration = Duration::from_secs(60);
 
 /// The state of a follower or observer.
@@ -61,9 +61,9 @@ pub(crate) struct Following {
 }
 
 enum Phase {
-    /// Connects to the leader and takes over its history.
+    /// The learner is connecting to the leader and adopting the leader's history.
     Synchronizing {
-        /// DIFF, TRUNC or SNAP, for the log message.
+        /// The kind of synchronization (DIFF, TRUNC or SNAP), for the log message.
         by: &'static str,
     },
     /// Serves clients.
@@ -74,7 +74,7 @@ enum Phase {
     },
 }
 
-/// The beginning and the end of the role.
+/// Starting and ending the learner role.
 impl Following {
     /// Starts following after an election.
     pub(crate) fn start(cx: &mut Context<'_>, options: zab::Options, leader: ServerId, is_observer: bool) -> Self {
@@ -94,7 +94,7 @@ impl Following {
         }
     }
 
-    /// Starts serving clients. The leader's initial history is durable here and on a quorum.
+    /// Starts serving clients. By now, the leader's initial history is durable on this server and on a quorum.
     fn serve(&mut self, cx: &mut Context<'_>, epoch: Epoch) {
         let proves_at = cx.disk.epochs().in_doubt.then(|| self.zab.appended());
         let Phase::Synchronizing { by } = std::mem::replace(&mut self.phase, Phase::Serving { proves_at }) else {
@@ -150,7 +150,7 @@ impl Following {
         StepDown::because(format!("{why}: requesting a snapshot"))
     }
 
-    /// Ends the role. `why` and `next` are for the log message.
+    /// Stops following the leader. The log message reports the reason (`why`) and what the server does next (`next`).
     pub(crate) fn stop(self, cx: &mut Context<'_>, why: &str, next: &str) {
         let (followed_ms, leader) = (cx.now().since(self.since).as_millis() as u64, self.zab.leader().0);
         tracing::warn!(target: "ensemble", why, leader, followed_ms, "stopped following, {next}");
@@ -170,7 +170,7 @@ impl Following {
     }
 }
 
-/// Queries.
+/// Methods that only read the state of this role.
 impl Following {
     pub(crate) const fn is_serving(&self) -> bool {
         matches!(self.phase, Phase::Serving { .. })
@@ -203,7 +203,7 @@ impl Following {
         self.backlog.held_len() > 0
     }
 
-    /// Back-pressure: the pause between reads from the leader.
+    /// How long to pause between reads from the leader's connection, to apply back-pressure.
     pub(crate) fn read_pause(&self) -> Duration {
         if self.zab.is_nearly_overfull() {
             LONG_READ_PAUSE
@@ -222,19 +222,21 @@ impl Following {
     }
 }
 
-/// Events.
+/// Event handlers.
 impl Following {
     pub(crate) fn tick(&mut self, core: &mut Core) {
         self.uplink.tick(core, self.zab.leader());
         self.zab.tick(core.now().instant);
     }
 
-    /// This process was suspended until `now`.
+    /// Called when this process resumes after a suspension. Requests a new lease if one is due, so that clients need
+    /// not wait for the next tick.
     pub(crate) fn handle_wake_up(&mut self, now: Instant) {
         self.zab.renew_lease(now);
     }
 
-    /// Handles an event of the leader's connection. Ignores other events, such as late ones from earlier connections.
+    /// Handles an event of the current connection to the leader. Ignores other events, such as late ones from earlier
+    /// connections.
     pub(crate) fn handle_leader_event(&mut self, cx: &mut Context<'_>, event: Event) -> Step {
         match event {
             Event::LeaderConnected(dial) if self.uplink.is(dial) => self.zab.connected(cx.now()),
@@ -276,7 +278,7 @@ impl Following {
         self.end_doubt_if_proven(cx);
     }
 
-    /// Appends as many waiting records as fit, after the log has reported its space.
+    /// Appends as many waiting records as fit into the log. Call this after the log has reported its free space.
     pub(crate) fn append_held(&mut self, core: &mut Core) {
         self.backlog.append_held(core);
     }
@@ -297,7 +299,7 @@ impl Following {
         self.zab.snapshot_installed(now, zxid);
     }
 
-    /// Continues with everything that waited for the configurations to be saved.
+    /// Resumes the work that was waiting for the configurations to be saved.
     pub(crate) fn handle_configurations_saved(&mut self, cx: &mut Context<'_>) -> Step {
         self.zab.configuration_saved(cx.now());
         self.answer_pings(cx.core);
@@ -411,7 +413,8 @@ impl Following {
         }
     }
 
-    /// Answers the leader's pings. An answer also confirms that this server has saved every configuration it was sent before.
+    /// Answers the leader's pings. An answer also confirms that this server has saved every configuration that the
+    /// leader sent before the ping.
     fn answer_pings(&mut self, core: &mut Core) {
         for _ in 0..std::mem::take(&mut self.unanswered_pings) {
             self.zab.touches(&core.pipeline_mut().take_touched());
@@ -433,7 +436,7 @@ impl Following {
         }
     }
 
-    /// Applies the pending records up to `through`.
+    /// Applies the proposals up to zxid `through` that have not been applied yet.
     fn apply_committed(&mut self, cx: &mut Context<'_>, through: Zxid) -> Step {
         while let Some((zxid, record)) = self.pending.pop_front_if(|(zxid, _)| *zxid <= through) {
             let applied = match self.phase {

@@ -18,7 +18,8 @@ pub(super) struct Uplink {
     /// Backoff: the earliest time to connect. `None` once the connection is requested.
     dial_at: Option<Instant>,
     reader: PacketReader,
-    /// The snapshot being received. While there is one, the bytes are not packets.
+    /// The snapshot that is being received. While this is set, bytes from the leader are read as snapshot data instead
+    /// of packets.
     receiving: Option<Box<SnapReader>>,
     /// The complete snapshot, until it is installed.
     received: Option<Box<SnapReader>>,
@@ -53,12 +54,12 @@ impl Uplink {
         self.dial == dial
     }
 
-    /// When the pause before connecting ends.
+    /// When the delay before connecting to the leader ends.
     pub(super) const fn timer(&self) -> Option<Instant> {
         self.dial_at
     }
 
-    /// Connects if the pause is over.
+    /// Connects to the leader once the backoff delay has passed.
     pub(super) fn tick(&mut self, core: &mut Core, leader: ServerId) {
         if self.dial_at.take_if(|at| core.now().instant >= *at).is_some() {
             core.emit(Action::Dial(self.dial, leader));
@@ -75,7 +76,8 @@ impl Uplink {
         self.reader.push(bytes);
     }
 
-    /// Gives ZAB the next packet, or the end of a snapshot. Returns false if more bytes are needed for that.
+    /// Passes the next packet to ZAB, or tells ZAB that a snapshot is complete. Returns false if more bytes must arrive
+    /// first.
     pub(super) fn deliver_next(&mut self, zab: &mut Learner, now: Instant) -> Result<bool, StepDown> {
         let Some(snapshot) = &mut self.receiving else {
             return match self.reader.next_packet() {
@@ -104,7 +106,7 @@ impl Uplink {
         }
     }
 
-    /// The next bytes are a snapshot for this reader.
+    /// Treats the next bytes from the leader as a snapshot, which `reader` decodes.
     pub(super) fn begin_snapshot(&mut self, reader: SnapReader) {
         self.receiving = Some(Box::new(reader));
     }

@@ -1,8 +1,9 @@
 //! Per-session queues of the requests that a learner has forwarded to the leader.
 //!
-//! A write returns as a committed transaction with the request's session and cxid. A `sync` returns as a SYNC packet,
-//! in the order sent. Only the request at the front of a queue is answered. So a client gets its responses in request
-//! order, regardless of the order of the leader's responses (Apache's `CommitProcessor`).
+//! The leader answers a write with a committed transaction that carries the request's session and cxid. It answers
+//! `sync` requests with SYNC packets, in the order of the requests. The learner responds only to the request at the
+//! front of a queue. So a client gets its responses in request order, regardless of the order of the leader's answers
+//! (Apache's `CommitProcessor`).
 
 use std::collections::{HashMap, VecDeque};
 
@@ -20,18 +21,19 @@ use crate::wire::jute::Put;
 use crate::wire::op::OpCode;
 use crate::wire::response::put_reply;
 
-/// A pending request.
+/// A client request that is not answered yet.
 #[derive(Debug)]
 pub(super) struct Waiting {
     connection: ConnectionId,
     xid: Xid,
-    /// [`OpCode::CREATE_SESSION`] stands for the handshake.
+    /// The request's operation. For a connection handshake, this is [`OpCode::CREATE_SESSION`].
     op: OpCode,
-    /// Whether the client has reads queued before this write, which must not see its effect.
+    /// Whether the client has reads queued before this write. Those reads must not see the write's effect.
     after_read: bool,
     /// When the request was forwarded to the leader, if it was.
     sent: Option<Instant>,
-    /// The error to return, if this server knows a more precise one than the leader.
+    /// The error to return to the client instead of the leader's error. It is set if this server knows a more precise
+    /// one.
     refused: Option<ErrorCode>,
     /// For a multi: the indexes of its `create2` operations; see [`create2s`](crate::wire::multi::create2s).
     create2s: Vec<u32>,
@@ -39,7 +41,7 @@ pub(super) struct Waiting {
     answer: Option<Answer>,
 }
 
-/// A response that waits for the responses to earlier requests.
+/// A response that is held back until the responses to earlier requests have been sent.
 #[derive(Debug)]
 pub(super) struct Answer {
     frame: Vec<u8>,
@@ -84,7 +86,7 @@ impl Waiting {
         core.begin_write(self.connection, self.after_read);
     }
 
-    /// Queues the response to this request, which has become the transaction `followed`.
+    /// Queues the response to this request. `followed` is the transaction that the leader created for it.
     pub(super) fn reply(self, core: &mut Core, followed: &Followed<'_>) {
         let Self { connection, xid, op, sent, refused, create2s, .. } = self;
         let (session, now) = (followed.header.session, core.now().instant);
@@ -104,14 +106,15 @@ impl Waiting {
         core.open_mut().reply_with_frame(connection, frame_start, answered.close);
     }
 
-    /// Queues a response that this server has made.
+    /// Queues a response that this server built itself.
     pub(super) fn reply_locally(&self, core: &mut Core, answer: &Answer) {
         self.begin_write(core);
         let zxid = core.pipeline().zxid();
         let frame = core.open_mut().put_frame(|frames| {
             let start = frames.len();
             frames.extend_from_slice(&answer.frame);
-            // Update the zxid of a delayed response, because the client has seen later zxids since it was encoded.
+            // Update the zxid in a delayed response, because the client has seen later zxids since the response was
+            // encoded.
             ReplyHeader::raise_zxid(&mut frames[start..], zxid);
         });
         let kind = if answer.close { ReplyKind::Last(frame) } else { ReplyKind::Answer(frame) };
@@ -119,26 +122,26 @@ impl Waiting {
     }
 }
 
-/// A pending `sync`.
+/// A client's `sync` request that is not answered yet.
 #[derive(Debug)]
 struct Sync {
     session: SessionId,
     connection: ConnectionId,
     xid: Xid,
-    /// Echoed in the response.
+    /// The path in the request, which the response repeats.
     path: Option<String>,
 }
 
-/// Placeholder connection for this server's own requests.
+/// A placeholder connection id for requests that come from this server itself and not from a client.
 const NOBODY: ConnectionId = ConnectionId { shard: 0, slot: 0, generation: 0 };
 
-/// The pending requests of all sessions.
+/// The requests of all sessions that have not been answered yet.
 #[derive(Default)]
 pub(super) struct WaitingLines {
     lines: HashMap<SessionId, VecDeque<Waiting>, FixedState>,
     /// The newest connection of each session resumed on this server, kept until the session ends.
     newest: HashMap<SessionId, ConnectionId, FixedState>,
-    /// Pending `sync` requests in the order sent.
+    /// The `sync` requests that the leader has not answered yet, in the order in which they were sent.
     syncs: VecDeque<Sync>,
 }
 
@@ -163,7 +166,7 @@ impl WaitingLines {
         self.newest.insert(session, connection);
     }
 
-    /// Whether the session was resumed on a different connection.
+    /// Whether the session was resumed on a connection other than `connection`.
     pub(super) fn has_moved(&self, session: SessionId, connection: ConnectionId) -> bool {
         self.newest.get(&session).is_some_and(|newest| *newest != connection)
     }
@@ -173,8 +176,8 @@ impl WaitingLines {
         self.syncs.len()
     }
 
-    /// Completes the oldest `sync`, with everything up to `zxid` applied. Returns its session, or [`SessionId::NONE`]
-    /// for this server's own.
+    /// Completes the oldest `sync`. All transactions up to `zxid` must already be applied. Returns the session that
+    /// sent the `sync`, or [`SessionId::NONE`] if this server sent it for itself.
     pub(super) fn sync_done(&mut self, zxid: Zxid) -> Option<SessionId> {
         let Sync { session, connection, xid, path } = self.syncs.pop_front()?;
         if session == SessionId::NONE {
@@ -191,7 +194,7 @@ impl WaitingLines {
         Some(session)
     }
 
-    /// The request that produced this transaction, if it is at the front of the session's queue.
+    /// Returns the request at the front of the session's queue if it produced the transaction with this `cxid`.
     pub(super) fn front(&self, session: SessionId, cxid: i32) -> Option<&Waiting> {
         let front = self.lines.get(&session)?.front()?;
         (front.answer.is_none() && front.op != OpCode::SYNC && front.xid.0 == cxid).then_some(front)
@@ -203,7 +206,7 @@ impl WaitingLines {
         self.pop(session)
     }
 
-    /// The session's pending `closeSession`, if any.
+    /// The session's `closeSession` request that has not been answered yet, if any.
     pub(super) fn end_of(&self, session: SessionId) -> Option<&Waiting> {
         self.lines.get(&session)?.iter().find(|waiting| waiting.op == OpCode::CLOSE_SESSION)
     }
@@ -218,7 +221,7 @@ impl WaitingLines {
         front
     }
 
-    /// Whether this session waits for anything.
+    /// Whether this session has a queue of requests that wait for their responses.
     pub(super) fn has_line(&self, session: SessionId) -> bool {
         self.lines.contains_key(&session)
     }
@@ -229,13 +232,13 @@ impl WaitingLines {
         Some((self.pop(session)?, answer))
     }
 
-    /// Drops the session's pending requests, but remembers its newest connection.
+    /// Drops the session's waiting requests, but keeps the record of which connection is the session's newest.
     pub(super) fn forget_requests(&mut self, session: SessionId) {
         self.lines.remove(&session);
     }
 
     /// Forgets a session that will get no more responses. Its `sync` requests stay queued, because each SYNC packet
-    /// from the leader is matched to the oldest queued `sync`.
+    /// from the leader answers the oldest queued `sync`.
     pub(super) fn forget(&mut self, session: SessionId) {
         self.lines.remove(&session);
         self.newest.remove(&session);

@@ -23,15 +23,16 @@ pub(super) fn plan(zab: &mut Leader, core: &Core) -> Option<KeyPlan> {
     zab.plan_key(core.now().instant, pipeline.key_use(), pipeline.view().uses_session_key())
 }
 
-/// Call this after creating the transaction `zxid` that carries out `plan`. `was_in_use` is whether the key was in use
-/// before that transaction.
+/// Completes the activation or withdrawal of the key. Call this after creating the transaction `zxid` that carries out
+/// `plan`. `was_in_use` is whether the key was in use before that transaction.
 pub(super) fn finish(zab: &mut Leader, core: &mut Core, plan: KeyPlan, zxid: Zxid, was_in_use: bool) {
     zab.key_proposed(plan);
     match plan {
         KeyPlan::Use => {
             tracing::info!(target: "ensemble", %zxid, "session password key activated, all members support it");
         }
-        // Close no connections: this only repeats an earlier withdrawal, for a learner that missed it.
+        // The key was already withdrawn, so no connections need closing. The withdrawal is only repeated for a learner
+        // that missed it.
         KeyPlan::Withdraw if !was_in_use => {}
         KeyPlan::Withdraw => {
             tracing::info!(

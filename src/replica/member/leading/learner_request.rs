@@ -7,13 +7,13 @@ use crate::wire::acl::Id;
 use crate::wire::header::Xid;
 use crate::wire::quorum::ForwardedRequest;
 
-/// A request of a learner's client.
+/// A client request that a learner has forwarded to the leader.
 #[derive(Debug)]
 pub(super) struct LearnerRequest {
     request: ForwardedRequest,
     identities: Vec<Id<'static>>,
-    /// The server that the request claims as the owner of its session: normally the forwarding learner, identified by
-    /// its link. The special values [`Owner::MOVED`] and [`Owner::BARRED`] make the request fail.
+    /// The session owner on whose behalf the request runs. This is normally the learner that forwarded it, identified
+    /// by its link. The special values [`Owner::MOVED`] and [`Owner::BARRED`] make the request fail.
     owner: Owner,
 }
 
@@ -22,15 +22,15 @@ impl LearnerRequest {
         Self { request, identities, owner: Owner::learner(link.0) }
     }
 
-    /// Records that the session now belongs to `owner`. If this request came from a different owner, the request will
-    /// fail with "session moved", even if the session has moved back before the request is processed.
+    /// Records that the session now belongs to the server `owner`. If this request came from another server, it will
+    /// fail with "session moved". It fails even if the session moves back before the request is processed.
     pub(super) fn note_session_owner(&mut self, owner: Owner) {
         if self.owner != owner && self.owner != Owner::BARRED {
             self.owner = Owner::MOVED;
         }
     }
 
-    /// Marks the request to fail, because its sender is not allowed to send it.
+    /// Marks the request so that the leader rejects it. Used when the learner was not allowed to forward it.
     pub(super) const fn bar(&mut self) {
         self.owner = Owner::BARRED;
     }
@@ -39,7 +39,7 @@ impl LearnerRequest {
         self.identities.retain(is_trusted);
     }
 
-    /// The request as the pipeline takes it.
+    /// Converts this request to the pipeline's `Request` type.
     pub(super) fn as_request(&self) -> Request<'_> {
         Request {
             session: self.request.session,

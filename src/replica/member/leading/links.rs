@@ -30,7 +30,7 @@ struct Link {
     syncing: Option<SyncKind>,
 }
 
-/// The state of a connection's first packet.
+/// How far the leader has processed the first packet of a learner's connection.
 enum Greeting {
     Awaited,
     /// The packet claims the id of a server that is already connected. It is held until that server's configured
@@ -39,12 +39,12 @@ enum Greeting {
     Delivered,
 }
 
-/// What a learner has sent.
+/// Input received from a learner.
 pub(super) enum Incoming {
-    /// Its first packet.
+    /// The learner's first packet.
     Greeting(QuorumPacket),
     Packet(QuorumPacket),
-    /// Something that requires closing the connection.
+    /// Invalid input. The connection must be closed.
     Invalid,
 }
 
@@ -133,8 +133,8 @@ impl Links {
         }
     }
 
-    /// Holds the first packet of a server that claims a connected member's id, until that member's addresses are
-    /// resolved.
+    /// Holds back the first packet of a server that claims the id of a connected member. The packet waits until that
+    /// member's host names are resolved.
     pub(super) fn contest(&mut self, core: &mut Core, link: LinkId, server: ServerId, greeting: QuorumPacket) {
         if !self.links.values().any(|link| link.contested() == Some(server)) {
             core.emit(Action::LookUpMember(server));
@@ -144,7 +144,8 @@ impl Links {
         }
     }
 
-    /// Takes one held first packet that claims the id `server`.
+    /// Finds a link whose first packet was held back because it claims the id `server`. Removes that packet, and
+    /// returns it with the link's id.
     pub(super) fn take_contested(&mut self, server: ServerId) -> Option<(LinkId, QuorumPacket)> {
         let (link, entry) = self.links.iter_mut().find(|(_, link)| link.contested() == Some(server))?;
         match std::mem::replace(&mut entry.greeting, Greeting::Delivered) {

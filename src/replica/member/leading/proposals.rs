@@ -1,4 +1,4 @@
-//! The leader's records, from their creation until they enter the history.
+//! Holds the leader's transaction records from their creation until they are committed and added to the history.
 
 use std::collections::VecDeque;
 
@@ -11,9 +11,9 @@ use crate::zab::{History, Leader};
 /// The records that are applied but not committed.
 #[derive(Default)]
 pub(super) struct Proposals {
-    /// A concatenated copy of the open batch's records.
+    /// A copy of the open batch's records, stored back to back.
     open: Vec<u8>,
-    /// Their zxids, and where each ends.
+    /// The zxid of each record in `open`, and the offset at which the record ends.
     open_ends: Vec<(Zxid, usize)>,
     /// Proposed records, in order, kept until they can be added to the history. ZAB's own queue cannot be used for
     /// that: it drops a record before reporting its commit, and drops all records when the leader steps down.
@@ -21,7 +21,7 @@ pub(super) struct Proposals {
 }
 
 impl Proposals {
-    /// Copies a record of the open batch.
+    /// Keeps a copy of a record of the open batch, so that the record can be proposed later.
     pub(super) fn push(&mut self, zxid: Zxid, record: &[u8]) {
         self.open.extend_from_slice(record);
         self.open_ends.push((zxid, self.open.len()));
@@ -49,7 +49,8 @@ impl Proposals {
         self.proposed.pop_front_if(|(zxid, _)| *zxid <= through)
     }
 
-    /// Adds all records to the history, although they are not committed.
+    /// Adds all uncommitted records to `history` when the leader's term ends. They were already applied, and the
+    /// history must contain every applied record.
     pub(super) fn move_to_history(mut self, history: &mut History) {
         let open = self.take_open();
         for (zxid, record) in self.proposed.into_iter().chain(open) {

@@ -1,4 +1,5 @@
-//! Requests that wait for log space, ordered per *origin*: one learner's link, or this server's shards.
+//! Requests that wait for log space, queued by *origin*. Each learner's link is one origin, and this server's shards
+//! together are another.
 //!
 //! Requests of one origin keep their order, because clients and Apache's learners (`CommitProcessor`) expect responses
 //! in request order. Different origins need no order. So a forwarded request that waits on a full disk blocks neither
@@ -14,15 +15,15 @@ use crate::replica::core::ClientRequest;
 use crate::replica::event::LinkId;
 use crate::session::Owner;
 
-/// Maximum bytes of waiting forwarded requests. A learner that exceeds it is disconnected, and its clients retry. The
-/// shards limit the requests of local clients.
+/// Maximum bytes of forwarded requests that may wait for log space. A learner that exceeds this limit is disconnected,
+/// and its clients retry. Requests of local clients need no limit here, because the shards limit them.
 const FORWARDED_BYTES_MAX: usize = 64 << 20;
 
 /// A request that waits for log space.
 pub(super) enum Stalled {
     /// A local client's request, with the buffer that holds the request bodies of its shard's batch.
     Local(Arc<Vec<u8>>, ClientRequest),
-    /// From a learner's client.
+    /// A client's request that a learner has forwarded.
     Forwarded(LinkId, LearnerRequest),
 }
 
@@ -64,7 +65,7 @@ impl StalledLines {
         self.items.is_empty()
     }
 
-    /// Whether this origin has waiting requests, so that new ones must queue too.
+    /// Whether requests from `origin` are already waiting. If so, its new requests must wait too, to keep their order.
     pub(super) fn holds_up(&self, origin: Origin) -> bool {
         self.origins.contains_key(&origin)
     }
@@ -75,7 +76,7 @@ impl StalledLines {
         self.items.push_back(stalled);
     }
 
-    /// Whether the forwarded requests exceed their limit.
+    /// Whether the total size of the waiting forwarded requests exceeds `FORWARDED_BYTES_MAX`.
     pub(super) fn is_too_much(&self) -> bool {
         self.forwarded_bytes > FORWARDED_BYTES_MAX
     }
@@ -112,8 +113,8 @@ impl StalledLines {
         }
     }
 
-    /// Marks the session's requests from owners other than `owner` as moved. They fail even if the session moves back
-    /// while they wait.
+    /// Records that `session` has moved to `owner`. Its queued requests from any other owner will fail, even if the
+    /// session moves back before they are processed.
     pub(super) fn moved(&mut self, session: SessionId, owner: Owner) {
         for stalled in &mut self.items {
             if let Stalled::Forwarded(_, request) = stalled

@@ -43,14 +43,15 @@ pub(crate) struct Leading {
     stalled: StalledLines,
     endings: Endings,
     /// The local connections whose sessions recently moved to a learner, each with the time of the move. The shards
-    /// close such a connection a tick later, or as soon as the session ends or moves back.
+    /// close such a connection one tick after the move, or earlier if the session ends or moves back.
     left: BTreeMap<SessionId, (Instant, ConnectionId)>,
     /// Whether a quorum has saved the committed configuration; see [`LeaderAction::Saved`].
     is_configuration_saved: bool,
-    /// The step down that follows as soon as this server's configurations are saved.
+    /// A postponed decision to step down. It takes effect as soon as this server's configurations are saved.
     leaves: Option<StepDown>,
-    /// For latency metrics: the last zxid and the record creation times of each batch that is not yet durable locally.
-    /// They are stored here because a quorum may commit the batch before the local disk has it.
+    /// For latency metrics: one entry for each batch that is not yet durable locally. It holds the batch's last zxid
+    /// and the creation times of its records. The entries are stored here because a quorum may commit the batch before
+    /// the local disk has it.
     unlogged: VecDeque<(Zxid, Moments)>,
 }
 
@@ -60,16 +61,16 @@ enum Phase {
     Establishing,
     /// Serves clients and creates transactions.
     Established,
-    /// A reconfiguration designated another leader, and this server waits for its learners to leave. It creates no more
-    /// transactions. If it was serving clients (`was_established`), it keeps them. If it inherited the reconfiguration
-    /// from an earlier leader, it never started serving.
+    /// A reconfiguration designated another leader. This server creates no more transactions and waits for its learners
+    /// to leave. If `was_established` is true, the server was already serving clients and keeps their connections.
+    /// Otherwise it inherited the reconfiguration from an earlier leader and never started serving.
     Retiring { was_established: bool },
 }
 
-/// The beginning and the end of the role.
+/// Methods that start and end the leader role.
 impl Leading {
-    /// Starts leading after an election. This server may have won although its history is in doubt (it may have lost
-    /// acknowledged writes). In that case it voted only after it had heard from all other voters.
+    /// Starts leading after an election. This server may have won although it is in doubt, that is, it may have lost
+    /// acknowledged writes. Such a server votes only after it has heard from all other voters.
     pub(crate) fn start(cx: &mut Context<'_>, mut options: zab::Options) -> Self {
         // A leader that may have lost acknowledged writes must not overrule a follower that has a longer history.
         options.is_counted = !doubt::is_in_doubt(cx);
@@ -148,7 +149,7 @@ fn draw_history(cx: &Context<'_>) -> HistoryId {
     if is_beginning { HistoryId::beginning_at(time, random) } else { HistoryId::of_existing_data(random) }
 }
 
-/// Queries.
+/// Read-only access to the leader's state.
 impl Leading {
     /// Whether this server creates transactions.
     pub(crate) fn is_deciding(&self) -> bool {
@@ -177,7 +178,7 @@ impl Leading {
         self.zab.timer()
     }
 
-    /// The zxid after which learners still need the log.
+    /// The log after this zxid must be kept for learners that are catching up. `None` if no learner is catching up.
     pub(crate) fn log_needed(&self) -> Option<Zxid> {
         self.zab.log_needed()
     }
@@ -213,7 +214,7 @@ impl Leading {
             acked: learner.acked,
             requests: learner.requests,
             link: self.links.report(learner.link),
-            // A learner with no ACK in this epoch may lack all of the epoch's proposals.
+            // A learner that has acknowledged nothing in this epoch may lack all of the epoch's proposals.
             lag: if learner.acked.epoch() == last.epoch() {
                 u64::from(last.counter().saturating_sub(learner.acked.counter()))
             } else {
@@ -224,7 +225,7 @@ impl Leading {
     }
 }
 
-/// Events of the clock, the storage and the election.
+/// Handlers for events from the clock, the storage and the election.
 impl Leading {
     pub(crate) fn tick(&mut self, now: Instant, tick: Duration, history: &History) {
         self.zab.tick(now);
@@ -248,7 +249,8 @@ impl Leading {
         primary::continue_endings(self, cx.core)
     }
 
-    /// This process was suspended until `now`.
+    /// Call this when the process resumes after a suspension. An established leader then pings its learners to check
+    /// that a quorum still follows it.
     pub(crate) fn handle_wake_up(&mut self, now: Instant) {
         self.zab.woke_up(now);
     }
@@ -271,7 +273,7 @@ impl Leading {
     }
 }
 
-/// The learners' connections.
+/// Handling the connections to the learners.
 impl Leading {
     /// Handles an event of the quorum port. Ignores other events, such as late ones from a former leader.
     pub(crate) fn handle_link_event(&mut self, cx: &mut Context<'_>, event: Event) -> Step {
@@ -331,7 +333,7 @@ impl Leading {
             }
             self.accept_greeting(cx, link, greeting);
             self.drive_between_packets(cx)?;
-            // Process the bytes buffered meanwhile.
+            // Process the bytes that arrived while the connection waited for this decision.
             self.read_link(cx, link)?;
         }
         Ok(())
@@ -373,7 +375,8 @@ impl Leading {
             "a learner needs a snapshot at {zxid}, but the committed state is at {at}"
         );
         let sessions = cx.core.pipeline().sessions_at(at);
-        // Include a pending reconfiguration: the learner may become leader right after this, and must complete it.
+        // Include a reconfiguration that is still in progress. The learner may become leader right after it installs
+        // the snapshot, and must then complete the reconfiguration.
         let configuration = cx.configurations.last_seen().filter(|newest| newest.version <= at.0).cloned();
         self.links.emit_in_order(cx.core, link, Action::SnapshotToLink { link, version, sessions, configuration });
     }
@@ -384,7 +387,7 @@ impl Leading {
     }
 }
 
-/// The actions of the ZAB leader.
+/// Carries out the actions that the ZAB leader requests.
 impl Leading {
     /// Performs all pending actions.
     pub(crate) fn drive(&mut self, cx: &mut Context<'_>) -> Step {
@@ -502,7 +505,8 @@ impl Leading {
         let sessions = cx.core.pipeline_mut().sessions_mut();
         for (session, timeout_ms) in touched {
             if is_stranger && sessions.owner(session).is_none() {
-                // Ignore the report, or a server outside the configuration could keep a dead client's locks alive.
+                // Ignore a stranger's report about a session that no server owns. Otherwise the stranger could keep a
+                // dead client's locks alive.
                 continue;
             }
             if sessions.touch_for(session, timeout_ms, Owner::learner(link.0), now) == Err(SessionError::Moved) {
@@ -511,8 +515,8 @@ impl Leading {
         }
     }
 
-    /// Closes a session's former local connection when the session ends or moves back. The client on it may still
-    /// believe that it holds its locks.
+    /// Closes the local connection that `session` used before it moved to a learner. Called when the session ends or
+    /// moves back to this server, because the client on that connection may still believe that it holds its locks.
     fn close_left(&mut self, core: &mut Core, session: SessionId) {
         if let Some((_, connection)) = self.left.remove(&session) {
             core.reply(connection, ReplyKind::Close);
@@ -545,8 +549,9 @@ impl Leading {
         if !self.stalled.holds_up(Origin::Learner(link)) && is_ready() {
             return self.process_forwarded(cx, link, &learner);
         }
-        // Check the owner now, because the session may move back to this learner while the request waits. An old
-        // request must not run after newer ones sent through another server (seed 196353 of the simulator).
+        // Check the session's owner now, because the session may move back to this learner while the request waits.
+        // This request must not run after newer ones that the client sent through another server (simulator seed
+        // 196353).
         if let Some(owner) = cx.core.pipeline().sessions().owner(learner.as_request().session) {
             learner.note_session_owner(owner);
         }
@@ -564,7 +569,7 @@ impl Leading {
         Ok(())
     }
 
-    /// Processes waiting requests after the log has reported its space.
+    /// Resumes the stalled requests after the log core has reported how much space it has.
     pub(crate) fn resume_stalled(&mut self, cx: &mut Context<'_>) -> Step {
         self.endings.retry();
         let is_deciding = self.is_deciding();
@@ -661,7 +666,8 @@ impl Leading {
         }
     }
 
-    /// Call this after each request. A reconfiguration ends its batch, because later records need a different quorum.
+    /// Sends the open batch to the log and the learners if the last request was a reconfiguration. Call this after each
+    /// request. A reconfiguration must be the last record of its batch, because later records need a different quorum.
     ///
     /// The leader sends the proposal without waiting until it has saved the new configuration itself. This has a known
     /// risk. Suppose that the leader's save fails, and that the new configuration has no quorum without this server.
@@ -697,7 +703,7 @@ impl Leading {
             cx.handover.designate(Some(designated));
             self.phase = Phase::Retiring { was_established: self.has_clients() };
         } else if before.is_some_and(|before| !reconfiguring::is_same_leader(my_id, &before, membership)) {
-            // This server stays leader, but its address has changed. It steps down and leads again at the new one.
+            // This server stays leader, but its address has changed. It steps down and leads again at the new address.
             cx.handover.designate(Some(my_id));
             self.is_configuration_saved = true;
             let step_down = StepDown::because("the ensemble was reconfigured: this leader has a new address");
@@ -706,15 +712,17 @@ impl Leading {
         Ok(())
     }
 
-    /// Steps down after the configuration is saved and the client that asked for it has its answer.
+    /// Steps down once the new configuration is saved and the client that requested the reconfiguration has been
+    /// answered.
     fn leave_when_saved(&mut self, cx: &mut Context<'_>, step_down: StepDown) -> Step {
         self.leaves = Some(step_down);
         self.finish_reconfiguration_if_saved(cx)
     }
 
-    /// Answers the client that asked for a reconfiguration, once this server and a quorum of the new configuration have
-    /// saved that configuration. A planned step down waits only for this server's own save, not for the quorum. When a
-    /// step down is planned, the learners have already left, or the wait for them has timed out.
+    /// Answers the client that requested a reconfiguration, once this server and a quorum of the new configuration have
+    /// saved that configuration. If the leader has decided to step down (`leaves`), it does so as soon as its own save
+    /// completes. It does not wait for the quorum, because the learners have already left, or the wait for them has
+    /// timed out.
     pub(crate) fn finish_reconfiguration_if_saved(&mut self, cx: &mut Context<'_>) -> Step {
         if cx.configurations.is_saving() {
             return Ok(());

@@ -14,8 +14,8 @@
 //! - With `zoo.quorum.acceptUnknown`, a stranger is trusted like a member, except that its clients are never super
 //!   users.
 //!
-//! Each request is checked against the committed and the proposed configuration. So the restrictions end when
-//! `reconfig` adds the server, and begin when it removes the server.
+//! Each request is checked against the committed and the proposed configuration. So these restrictions end when
+//! `reconfig` adds a stranger to the ensemble, and begin when `reconfig` removes a member.
 //!
 //! A member may connect from an address that is not in its `server.N` line: behind NAT, in Docker, with Kubernetes
 //! service names, or on a multi-homed host. So the leader compares a connection's address with that line only if two
@@ -40,8 +40,8 @@ use crate::wire::quorum::{LearnerInfo, QuorumPacket};
 use crate::zab::{Leader, Strangers};
 
 /// Returns the server id that a new connection claims in its first packet, if a server with that id is already
-/// connected from another address. A member that has merely changed its address causes no such conflict. Its old
-/// connection is closed or has been silent for a tick, and so no longer counts as connected.
+/// connected from another address. A member that has only changed its address is not reported: its old connection is
+/// closed or has been silent for a tick, so it does not count as connected.
 pub(super) fn contested(
     zab: &Leader,
     links: &Links,
@@ -53,16 +53,16 @@ pub(super) fn contested(
     rival(zab, links, now, link, server).map(|_| server)
 }
 
-/// If `server` is already connected from an address other than this link's, returns that address and whether the
-/// existing connection is following.
+/// If `server` is already connected from an IP address other than that of `link`, returns that other address. The flag
+/// is true if the server is following on that connection, and false if it is still joining.
 fn rival(zab: &Leader, links: &Links, now: Instant, link: LinkId, server: ServerId) -> Option<(SocketAddr, bool)> {
     let (present, follows) = zab.present(now, server)?;
     let (peer, present) = (links.peer(link)?, links.peer(present)?);
     (peer.ip() != present.ip()).then_some((present, follows))
 }
 
-/// Whether to reject this link because another server uses its id. `configured` holds the addresses of the `server.N`
-/// line.
+/// Whether to reject `link` because another connected server already uses the id `server`. `configured` holds the
+/// addresses in the `server.N` line for that id.
 pub(super) fn is_taken(
     zab: &Leader,
     links: &Links,
@@ -100,8 +100,8 @@ pub(super) fn is_limited(zab: &Leader, cx: &Context<'_>, link: LinkId) -> bool {
 }
 
 /// Removes untrusted identities from the request of a stranger (a server that is in no configuration). Returns false if
-/// the request must be dropped without a response. That is the case if the stranger may not use the session, and an
-/// error response would reach the session's real client on another server.
+/// the request must be dropped without a response. This happens if the stranger may not use the session and the
+/// session's real client is on another server. An error response would go to that client.
 pub(super) fn restrict(zab: &Leader, cx: &Context<'_>, link: LinkId, learner: &mut LearnerRequest) -> bool {
     let Some(server) = zab.stranger(link) else { return true };
     if cx.strangers() == Strangers::Accepted {
@@ -112,7 +112,8 @@ pub(super) fn restrict(zab: &Leader, cx: &Context<'_>, link: LinkId, learner: &m
     let (session, owner, sessions) = (request.session, request.owner, cx.core.pipeline().sessions());
     let may_act = match request.op {
         OpCode::CREATE_SESSION => return is_created_at(cx, server, session) && !sessions.is_live(session),
-        // Allow `sync`: it uses no session. Answers are matched by order, so a dropped `sync` would block later ones.
+        // Allow `sync`: it uses no session. The learner pairs answers with `sync` requests by their order, so a dropped
+        // `sync` would block later ones.
         OpCode::SYNC => return true,
         OpCode::CLOSE_SESSION => is_created_at(cx, server, session),
         _ => request.identities.iter().all(|id| id.scheme == "ip"),
@@ -121,13 +122,15 @@ pub(super) fn restrict(zab: &Leader, cx: &Context<'_>, link: LinkId, learner: &m
     if may_act {
         return can_take_session(zab, cx, link, session);
     }
-    // A session that is not live here may be a local session, which only the learner knows.
+    // A session that the leader does not list as live may be a local session, which only the learner knows. So it is
+    // treated like a session that this learner owns.
     let is_held_here = !sessions.is_live(session) || sessions.owner(session) == Some(owner);
     learner.bar();
     is_held_here
 }
 
-/// Whether a learner may use this session. A stranger may use it only if it has no other owner.
+/// Whether the learner on `link` may use `session`. A stranger may use the session only if the session has no other
+/// owner.
 pub(super) fn can_take_session(zab: &Leader, cx: &Context<'_>, link: LinkId, session: SessionId) -> bool {
     if !is_limited(zab, cx, link) {
         return true;
@@ -139,8 +142,8 @@ pub(super) fn can_take_session(zab: &Leader, cx: &Context<'_>, link: LinkId, ses
     }
 }
 
-/// Whether the session id shows that `server` created the session. The top byte of the id must match `server`, and must
-/// not match any configured member.
+/// Whether the session id shows that `server` created the session. The top byte of a session id is the low byte of its
+/// creator's id. The result is false if a configured member has the same low byte as `server`.
 fn is_created_at(cx: &Context<'_>, server: ServerId, session: SessionId) -> bool {
     let is_of = |server: ServerId| session.0 >> 56 == (server.0 << 56) >> 56;
     let mut members = [Some(cx.configurations.active()), cx.configurations.last_seen()]

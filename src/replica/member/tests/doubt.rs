@@ -38,8 +38,8 @@ fn a_member_in_doubt_waits_for_all_voters_and_logs_it_unless_declared_new() {
     }
 }
 
-/// After an upgrade from a release without history ids, a member rejoins within the same epoch. It must still save the
-/// id.
+/// A member that was upgraded from a release without history ids rejoins its leader. It must save the history id
+/// although the epoch has not changed.
 #[test]
 fn a_member_adopts_the_history_id_within_an_epoch() {
     let mut world = World::new();

@@ -66,7 +66,8 @@ fn a_large_session_close_is_split_into_steps_unless_there_are_apache_learners() 
             world.run(200);
             world.check_all_is_gone();
             let tree = world.servers[&3].published_version();
-            // The other clients create three transactions. The close takes one with Apache learners, otherwise five.
+            // The other clients create three transactions. Closing the session adds one transaction if the learners are
+            // Apache servers, and five otherwise.
             assert_eq!(tree.zxid().0 - before.0, if are_apaches { 4 } else { 8 });
             for (other, _) in &others {
                 let made = tree.znode(&format!("/by-{other}-beside-{id}")).expect("others are served").stat().czxid;
@@ -99,10 +100,11 @@ fn an_expired_session_is_disconnected_before_its_ephemerals_are_deleted() {
     }
 }
 
-/// The epoch runs out in the middle of the close, so the leader steps down.
+/// The epoch runs out of zxids while a session is being closed, so the leader steps down.
 #[test]
 fn the_next_leader_completes_a_multi_step_session_close() {
-    // Creating the session and its ephemerals takes eight transactions, and closing it takes five.
+    // Creating the session and its ephemerals takes eight transactions, and closing it takes five. These limits
+    // therefore end the epoch at every step of the close.
     for epoch_txns_max in 8..=13 {
         for asks in [false, true] {
             let mut world = World::with_steps(epoch_txns_max);

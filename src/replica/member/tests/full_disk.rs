@@ -11,7 +11,7 @@ impl World {
         self.room(id, room, true);
     }
 
-    /// Sends a create request to this server, without checking the response.
+    /// Sends a create request to server `id`, without checking the response.
     fn ask_for(&mut self, id: i64, session: SessionId, xid: i32, path: &str) {
         let (bodies, item) = creation(session, xid, path, b"data");
         let now = self.now();
@@ -163,8 +163,8 @@ fn a_stalled_request_is_rejected_if_its_session_moved_while_it_waited() {
     assert!(world.servers[&3].core().pipeline().view().znode("/left-behind").is_none());
 }
 
-/// A learner that is out of memory cannot reject committed writes, and must not crash because of them, so it leaves. It
-/// must also come back, because only the leader's transactions can delete znodes and free its memory.
+/// A learner that is out of memory cannot reject committed writes. To avoid a crash, it leaves the ensemble. It must
+/// rejoin later, because only the leader's transactions can delete znodes and free its memory.
 #[test]
 fn a_follower_without_memory_leaves_and_comes_back() {
     let mut world = led();

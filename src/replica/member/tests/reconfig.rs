@@ -206,8 +206,8 @@ fn without_reconfig_enabled_each_server_keeps_its_own_configuration() {
     assert!((1..=3).all(|id| world.membership(id).version == 0 && world.shown(id).ends_with("version=0")));
 }
 
-/// Before ZOOKEEPER-3829, an Apache leader replaces the version of its configuration with the first zxid of its epoch,
-/// regardless of `reconfigEnabled`. A follower must not mistake that new version for a reconfiguration.
+/// An Apache leader without the fix for ZOOKEEPER-3829 replaces the version of its configuration with the first zxid of
+/// its epoch, regardless of `reconfigEnabled`. A follower must not mistake that new version for a reconfiguration.
 #[test]
 fn a_member_without_reconfig_enabled_accepts_the_epochs_first_zxid_as_config_version() {
     let mut world = World::new();

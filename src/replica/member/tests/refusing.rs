@@ -1,4 +1,4 @@
-//! A standalone server becomes one of three members.
+//! Tests in which a server that already has data, such as a former standalone server, becomes a member of an ensemble.
 
 use super::*;
 use crate::ids::HistoryId;
@@ -138,7 +138,8 @@ fn a_member_does_not_follow_an_ensemble_that_lost_its_data() {
 fn a_younger_history_does_not_replace_data_by_winning_an_election() {
     let younger = HistoryId::beginning_at(1 << 41, 1);
     let older = HistoryId::beginning_at(1 << 40, 1);
-    // In the last case server 1 follows: its data (created at time 7) may belong to the leader's history (begun at 0).
+    // In the last case, server 1 does not refuse to follow. Its data was created at time 7, so it may belong to the
+    // leader's history, which began at time 0.
     let cases = [
         (HistoryId::UNKNOWN, younger, true),
         (older, younger, true),

@@ -92,8 +92,9 @@ fn closing_a_session_through_its_old_server_closes_its_current_connection() {
     }
 }
 
-/// A session's old connection must be closed as soon as the session ends or moves back. The client on that connection
-/// may believe that it still holds its locks, and may stay silent for a long time.
+/// After a session has moved to another server, its old connection may still be open. That connection must be closed as
+/// soon as the session ends or returns to the first server. Its client may believe that it still holds its locks, and
+/// may send nothing for a long time.
 #[test]
 fn the_old_connection_is_closed_when_its_session_ends_or_moves_back() {
     for role in ["participant", "observer"] {
@@ -164,8 +165,8 @@ fn a_closed_local_session_still_receives_responses_to_earlier_requests() {
 }
 
 /// Without a lease, a leader's shards answer no client, so clients cannot keep their sessions alive. In the same
-/// situation an Apache leader keeps answering, and no session expires. To match that, time without a lease must not
-/// count towards a session's timeout.
+/// situation an Apache leader keeps answering, and no session expires. Sessions must survive here too, so time without
+/// a lease must not count towards their timeout.
 #[test]
 fn time_without_a_lease_does_not_count_against_sessions() {
     let mut world = World::new();
@@ -177,7 +178,8 @@ fn time_without_a_lease_does_not_count_against_sessions() {
     world.run(8_500);
     assert!(world.servers[&3].serves_until() < world.now().instant && is_live(&world));
     world.paused.clear();
-    // The session had 3 s left when the lease expired. That time is restored in whole ticks, so over 1 s remains.
+    // The session had 3 s left when the lease expired. The leader restores that time only in whole ticks, but the
+    // session still has more than 1 s left.
     world.run(1_000);
     assert!(world.standings()[2] == Standing::Leading && is_live(&world), "the client has time to reconnect");
     world.run(6_000);

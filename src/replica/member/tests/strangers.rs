@@ -1,4 +1,4 @@
-//! The restrictions on a fourth server that appears only in its own configuration.
+//! Tests the restrictions on a stranger: a fourth server that only its own configuration lists.
 
 use super::*;
 use crate::session::password;
@@ -27,7 +27,8 @@ fn world(reconfig_enabled: bool, accept_unknown: bool) -> World {
 }
 
 impl World {
-    /// Whether a client with these identities creates a znode through server 4.
+    /// Tries to create a znode through server 4, as a client with these identities. Returns whether the znode was
+    /// created.
     fn creates(&mut self, session: SessionId, xid: i32, path: &str, identities: Vec<Id<'static>>) -> bool {
         let (body, item) = creation(session, xid, path, b"data");
         let ShardItem::Write(write) = item else { unreachable!("a creation is a write") };
@@ -132,8 +133,8 @@ fn a_non_member_cannot_close_take_over_or_forge_sessions_of_other_servers() {
     assert!(!world.is_live(session));
 }
 
-/// Regression test for seed 11251 of the simulator. The leader must answer the `sync` of a moved session too, because
-/// the learner matches answers to requests by order.
+/// Regression test for seed 11251 of the simulator. The leader must answer a `sync` even if its session has moved to
+/// another server. The learner relies on the order of the answers to assign them to its requests.
 #[test]
 fn a_sync_of_a_moved_session_does_not_block_later_ones() {
     let mut world = world(true, false);
@@ -192,7 +193,8 @@ impl World {
 
 const ELSEWHERE: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 9));
 
-/// Servers do not authenticate, as in Apache. But no server can replace a member that is following.
+/// As in Apache, servers do not authenticate. Even so, a server cannot take the place of a member that is following by
+/// claiming its id from another address.
 #[test]
 fn a_connected_member_cannot_be_replaced_from_another_address() {
     for has_addresses in [false, true] {

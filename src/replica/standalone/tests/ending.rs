@@ -1,4 +1,4 @@
-//! Session closes that take several transactions, on a standalone server.
+//! Tests how a standalone server closes a session when the close needs several transactions.
 
 use super::*;
 use crate::session::ENDING_MS;
@@ -6,7 +6,8 @@ use crate::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
 
 const OTHER: ConnectionId = ConnectionId { slot: 1, ..CONNECTION };
 
-/// Creates a server that deletes two ephemerals per transaction. This session owns five ephemerals.
+/// Creates a server on which `session` owns five ephemerals. When a session closes, the server deletes two ephemerals
+/// per transaction.
 fn with_session(session: SessionId, timeout_ms: i32) -> Replica {
     let options = pipeline::Options { ending_step: 2, ..pipeline::Options::default() };
     let mut tree = Tree::new(tree::Options { hash_seed: 1, digest_enabled: true, owners: options.owners() });
@@ -53,7 +54,7 @@ fn answered(told: &[ToShard]) -> Vec<(ConnectionId, ReplyKind)> {
     replies.map(|reply| (reply.connection, reply.kind.clone())).collect()
 }
 
-/// Deleting 100,000 ephemerals in one transaction once blocked all clients for 0.3 s.
+/// Regression test: deleting 100,000 ephemerals in one transaction used to block all clients for 0.3 s.
 #[test]
 fn other_requests_are_served_between_the_steps_of_a_session_close() {
     let session = SessionId(7);

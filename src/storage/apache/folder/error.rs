@@ -36,7 +36,7 @@ pub enum ReadError {
     /// is known to be correct, and later transactions from the leader cannot repair the tree.
     #[error("the tree matches no digest in the log: this member may have diverged from its ensemble")]
     Diverged {
-        /// The last transaction.
+        /// The zxid of the last transaction.
         last: Zxid,
     },
 }

@@ -1,4 +1,4 @@
-//! Applies Apache's log files to a snapshot, and decides which damage loses transactions.
+//! Applies Apache's log files to a snapshot. If a file is damaged, decides whether transactions were lost.
 
 use super::error::ReadError;
 use crate::ids::Zxid;
@@ -15,10 +15,10 @@ pub enum Damage {
     /// Return an error.
     #[default]
     Refuse,
-    /// Stop the replay before the corrupted record, or before missing transactions that the zxids or the digests
-    /// reveal. This is for an ensemble member, which later receives the remaining transactions from its leader.
+    /// Stop the replay before the corrupted record. Also stop where the zxids or the digests show that transactions are
+    /// missing. This is for an ensemble member, which later receives the remaining transactions from its leader.
     StopBefore,
-    /// Discard all transactions after this zxid. Earlier corruption is an error.
+    /// Discard all transactions after this zxid. A corrupted record before that point is an error.
     CutAt(Zxid),
 }
 
@@ -28,13 +28,13 @@ pub fn follows(last: Zxid, zxid: Zxid) -> bool {
     zxid.0 == last.0 + 1 || zxid.epoch() > last.epoch() && zxid.counter() == 1
 }
 
-/// The result of comparing the tree's digest with the digests in the log. A digest covers the whole tree, so one match
-/// proves that the tree is correct at that point, even after earlier mismatches.
+/// The result of comparing the tree's digest with the digests in the log. A digest covers the whole tree. So if the
+/// digests are equal after one transaction, the tree is correct at that point, even if earlier digests differed.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Digests {
-    /// The last transaction whose digest matched.
+    /// The last transaction whose logged digest was equal to the tree's digest.
     pub(super) matched: Option<Zxid>,
-    /// The result of the last comparison.
+    /// Whether the digests matched in the last comparison. `None` if there has been no comparison.
     pub(super) last_matches: Option<bool>,
 }
 
@@ -47,7 +47,7 @@ pub(super) struct Replay {
     /// Files from which a transaction was applied.
     pub(super) files_read: usize,
     pub(super) digests: Digests,
-    /// The last zxid before the first gap.
+    /// The last zxid before the first gap in the log's zxids.
     pub(super) gap: Option<Zxid>,
     /// The zxid of a newer snapshot that was skipped because it is damaged. It is cleared when replay applies the
     /// transaction with that zxid, which shows that the log can replace that snapshot.
@@ -60,11 +60,11 @@ pub(super) struct Replay {
     suspect: Option<Suspect>,
 }
 
-/// See [`Replay::suspect`].
+/// A corrupted record that may turn out to be harmless. See [`Replay::suspect`].
 struct Suspect {
     damage: StorageError,
-    /// The record is incomplete and the last of its file. This is normal if the server was killed during the write. The
-    /// log may then continue in a new epoch.
+    /// Whether the record is incomplete and the last in its file. Such a record is normal if the server was killed
+    /// during the write. After it, the log may continue in a new epoch.
     is_torn: bool,
 }
 
@@ -85,7 +85,8 @@ impl Replay {
         }
     }
 
-    /// Replays `files`, which are given with their first zxids in ascending order.
+    /// Replays the log files in `files`. Each entry holds a file's first zxid and its name, and the zxids must be
+    /// ascending.
     pub(super) fn run(
         &mut self,
         disk: &mut dyn Disk,
@@ -144,7 +145,8 @@ impl Replay {
                 Next::Damaged { offset, what, next } => {
                     let damage = StorageError::damaged(&name, offset, what);
                     if next.is_some_and(|next| next > HEADER_LEN as u64) && lowest > self.last() {
-                        // Replay needs this record, so stop. What looks like the next record may be client data in it.
+                        // Replay needs this corrupted record, so do not skip it. The apparent next record may only be
+                        // client data inside the corrupted one.
                         self.damaged(damage)?;
                     } else {
                         self.suspect = Some(Suspect { damage, is_torn: false });
@@ -171,7 +173,8 @@ impl Replay {
         Ok(())
     }
 
-    /// Applies, skips or drops a record. Returns its zxid.
+    /// Applies a record. Skips it if the state already includes it, and drops it if it is damaged or lies after the
+    /// point where the replay stops. Returns its zxid.
     fn record(&mut self, name: &str, record: LogRecord<'_>) -> Result<Zxid, ReadError> {
         let last = self.last();
         let undecodable = |error| {

@@ -71,8 +71,8 @@ fn exported(disk: &mut SimDisk) -> (Exported, BTreeMap<String, Vec<u8>>) {
     (exported, files)
 }
 
-/// The files of an export, changed so that the log begins after the snapshot. The log's first record, which has the
-/// snapshot's own zxid, is removed.
+/// Returns the files of an export without the log's first record, which has the same zxid as the snapshot. The log
+/// therefore begins after the snapshot.
 fn apache_files() -> BTreeMap<String, Vec<u8>> {
     let (_, mut files) = exported(&mut ours());
     let mut log = files.remove("log.5").expect("it is there");
@@ -167,7 +167,8 @@ fn a_damaged_snapshot_is_refused_and_a_missing_one_too() {
         assert!(found.is_err(), "byte {place} of {len}");
         let mut cut = files.clone();
         cut.get_mut("snapshot.5").expect("it is there").truncate(place);
-        // A truncated digest trailer is ignored, unless 21 bytes remain: those are misread as a last-zxid trailer.
+        // A truncated digest trailer is ignored. The exception is a remainder of exactly 21 bytes, which is misread as
+        // a last-zxid trailer.
         let is_whole = place >= len - DIGEST_PART_LEN && place != len - DIGEST_PART_LEN + 21;
         assert_eq!(read_files(&cut, Damage::Refuse).is_ok(), is_whole, "cut at {place} of {len}");
     }

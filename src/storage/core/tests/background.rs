@@ -38,8 +38,8 @@ fn a_purged_file_is_durably_renamed_and_then_freed_in_pieces() {
     assert!(!disk.files().contains_key(&purged));
 }
 
-/// While a frame is in flight, the caller calls `step` repeatedly without waiting. So the pause between purge steps
-/// must be measured by the clock, not by counting calls.
+/// While a frame is being written, the log thread calls `step` in a loop without waiting. So the pause between the
+/// stages of a purge must be measured by the clock, not by counting those calls.
 #[test]
 fn purge_steps_are_paced_and_keep_up_with_a_log_that_is_never_idle() {
     for (writes_at_once, records, frame_micros) in
@@ -189,7 +189,8 @@ fn a_snapshot_pauses_between_slices_while_clients_write() {
             has_rest,
             "{records} records a frame, full disk {is_full}: {rest:?} between two slices"
         );
-        // Verifying the snapshot is faster than writing it: it reads larger pieces, and checking them needs no I/O.
+        // Verifying the snapshot is faster than writing it: verification reads larger pieces, and checking a piece
+        // needs no further I/O.
         let check = now.since(*slices.last().expect("several"));
         let writing = slices[slices.len() - 1].since(slices[0]);
         assert!(!has_rest || check < writing * 3 / 4, "written in {writing:?}, checked in {check:?}");
@@ -290,7 +291,7 @@ fn without_syncs_a_snapshot_is_published_under_load() {
     assert!(is_done, "the snapshot is never published");
 }
 
-/// At full speed, zero-filling would starve the clients that wait for the device.
+/// Zero-filling must be throttled. At full speed, it would occupy the disk and delay the writes of clients.
 #[test]
 fn zero_filling_keeps_pace_with_the_log_under_load_and_finishes_in_time() {
     const LEN: u64 = 8 << 20;
@@ -324,8 +325,8 @@ fn zero_filling_keeps_pace_with_the_log_under_load_and_finishes_in_time() {
     assert_eq!(zeros_in(&rig, 4), LEN);
 }
 
-/// Records logged during a snapshot must be replayed at the next start, so the core limits their number by throttling
-/// appends.
+/// Records that are logged during a snapshot must be replayed at the next start. The log core therefore limits their
+/// number by throttling appends.
 #[test]
 fn a_log_that_grows_too_fast_waits_for_the_snapshot() {
     let mut rig = Rig::new(Options { segment_len: 32 << 20, ..options() });

@@ -23,7 +23,7 @@ fn a_part_of_the_log_is_read_while_it_grows() {
         rig.append(5);
         rig.settle();
     }
-    // The reader ignores a write in flight and a preallocated segment.
+    // Leave a write in flight. The reader must ignore that write, and also any preallocated segment.
     rig.append(5);
     rig.core.step(&mut rig.disk);
     for (after, through) in [(0, 300), (0, 1), (7, 8), (99, 250), (298, 300)] {

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// A rig with a full disk and a zero-filled segment. Overwriting the zeros needs additional space.
+/// A rig with a zero-filled segment on a full copy-on-write disk. Overwriting the zeros would need free space.
 fn full() -> Rig {
     let mut rig = Rig::new(options());
     rig.disk.set_copies_on_write(true);
@@ -39,7 +39,7 @@ fn admitted_records_use_the_space_of_the_next_segment_on_a_full_disk() {
     let mut rig = full();
     let mut refused = 0;
     while refused < 3 {
-        // Check that the granted space fits another batch of 3 records, which costs less than 8 KiB.
+        // Append only if the granted space can hold another batch of 3 records, which needs less than 8 KiB.
         if rig.cost + (8 << 10) > rig.room().0 {
             tick(&mut rig);
             refused += u32::from(rig.room().1);
@@ -91,7 +91,8 @@ fn a_server_shuts_down_cleanly_while_a_frame_waits_for_disk_space() {
     check_images(&rig);
 }
 
-/// To free space, the core gives up the state that a leader's snapshot replaced, and the log kept for other servers.
+/// To free disk space, the log core removes two kinds of files that it normally keeps. One is the old state that a
+/// leader's snapshot has replaced. The other is the old log that is kept for other servers.
 #[test]
 fn kept_files_are_removed_while_a_frame_waits_for_disk_space() {
     let mut rig = Rig::new(Options { snapshots_retained: 1, ..options() });

@@ -3,7 +3,7 @@
 use super::*;
 use crate::storage::log::format::{RECORD_HEADER_LEN, batch_cost};
 
-/// Options with short segments. Usual records have up to 1000 bytes, and the longest allowed record has 60,000.
+/// Options with short segments. Typical records have up to 1000 bytes, and the longest allowed record has 60,000 bytes.
 fn short() -> Options {
     Options { segment_len: 1 << 20, record_len_max: 60_000, ..options() }.checked().with_short_segments(1000, 8 << 10)
 }
@@ -40,7 +40,7 @@ fn fill(rig: &mut Rig) -> u32 {
     let mut batches = 0;
     loop {
         tick(rig);
-        // Check that the granted space fits another batch of 3 records, which costs less than 8 KiB.
+        // Stop when the granted space may be too small for another batch of 3 records, which costs less than 8 KiB.
         if rig.cost + (8 << 10) > rig.room().0 {
             assert!(rig.room().1, "space is available but was not granted");
             return batches;

@@ -7,7 +7,7 @@ use crate::storage::log::{segment_name, segment_sequence};
 
 type Files = BTreeMap<String, Vec<u8>>;
 
-/// The record counts at which the tests take a copy of the folder.
+/// The tests copy the data directory after each of these numbers of writes.
 const MOMENTS: [i64; 13] = [0, 1, 2, 49, 50, 51, 99, 120, 149, 150, 199, 200, 240];
 
 fn how() -> core::Options {
@@ -90,7 +90,7 @@ fn survives_a_power_cut_while_the_new_log_is_created() {
             let again = recover(&mut image, &Options::default(), &mut |_| {})
                 .unwrap_or_else(|error| panic!("power off after {operations} operations, image {seed}: {error}"));
             assert_eq!(contents(again.tree.view()), states[&200].1);
-            // Simulator seed 11467: a partly written new segment made the next start fail.
+            // Regression test for simulator seed 11467: a partly written new segment made the next startup fail.
             LogCore::open(&mut image, how(), &again.log, 77)
                 .unwrap_or_else(|error| panic!("power off after {operations} operations, image {seed}: {error}"));
         }
@@ -158,7 +158,7 @@ fn a_gap_between_the_snapshots_and_the_log_is_an_error() {
     let files = &states[&240].0;
     let segments: Vec<u64> = files.keys().filter_map(|name| segment_sequence(name)).collect();
     assert!(segments.len() > 5, "{segments:?}");
-    // The log was purged up to a snapshot that is newer than those in this directory.
+    // The oldest segments are missing, so the log starts after the newest snapshot.
     let disk = mixed(files, &states[&50].0);
     segments[..5].iter().for_each(|sequence| disk.lose(&segment_name(*sequence)));
     let error = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).err().expect("data loss").to_string();

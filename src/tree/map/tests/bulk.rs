@@ -1,8 +1,10 @@
-//! Compares bulk-built maps with maps built by single inserts. Both must support the same edits, reads and reclaims.
+//! Compares bulk-built maps with maps built by single inserts. Both kinds must support the same edits, reads and memory
+//! reclamation.
 
 use super::*;
 
-/// Generates random items, each with random child names. Returns their paths in arbitrary order, and their model.
+/// Generates random items, each with random child names. Returns their paths in random order, and a model with the
+/// expected contents of the map.
 fn some_items(random: &mut Random, keys: u64) -> (Vec<String>, Model) {
     let mut model = Model::new();
     for _ in 0..keys {
@@ -42,7 +44,7 @@ fn build<const HASH: u8>(
         for path in piece {
             let (value, of_item) = &model[path];
             some_items.push(item::<HASH>(count, path, *value));
-            // Give each item's names as two index ranges, to test that `take_map` combines several ranges.
+            // Split each item's names into two index ranges, to test that `take_map` combines several ranges.
             let from = before + some_names.len();
             of_item.iter().for_each(|&some| some_names.push(name::<HASH>(count, some)));
             let (middle, end) = (from + of_item.len() / 2, before + some_names.len());
@@ -71,9 +73,9 @@ fn buckets<E: Entry>(slot: Slot, key: &impl Fn(&E) -> String, all: &mut Vec<BTre
     match slot.child() {
         Child::Empty => {}
         Child::Leaf(_) => all.push(BTreeSet::from([leaf_key(slot)])),
-        // SAFETY: as above.
+        // SAFETY: the test's map is alive and is not edited during this walk.
         Child::Bucket(bucket) => all.push(unsafe { bucket.slots() }.iter().map(|&slot| leaf_key(slot)).collect()),
-        // SAFETY: as above.
+        // SAFETY: the map is alive and is not modified during this call.
         Child::Branch(branch) => unsafe { branch.as_ref() }.slots.iter().for_each(|&slot| buckets(slot, key, all)),
     }
 }

@@ -4,7 +4,8 @@
 
 use super::*;
 
-/// A walk that is the only reader of its version.
+/// An iteration over one version of a map. The version has no other reader, so the iteration can release the nodes that
+/// it has passed.
 struct Walk<const HASH: u8> {
     map: Map<Item<HASH>>,
     pin: Pin,

@@ -4,7 +4,7 @@ use super::*;
 use crate::zab::INSTALLING;
 use crate::zab::leader::catch_up::UNTAKEN_BYTES_MAX;
 
-/// The leader keeps three records in memory. A learner gets one at a time.
+/// Creates a history that keeps only three records in memory, and that is sent to a learner one record at a time.
 fn short_history() -> History {
     let options = HistoryOptions { count_max: 3, count_min: 1, piece_bytes: 1, ..HistoryOptions::default() };
     History::recovered(options, zxid(4, 0), (1..=7).map(|n| (zxid(4, n), record((zxid(4, n), 1)))))
@@ -67,7 +67,7 @@ fn commits_during_catch_up_are_sent_from_the_log_then_from_memory_then_live() {
 #[test]
 fn only_durable_records_are_read_from_the_log() {
     let (mut leader, mut history) = sending_snapshot();
-    // Mark five proposals as committed, as if followers had acknowledged them before this server's disk.
+    // Mark five proposals as committed, as if followers had acknowledged them before they were durable on this server.
     let zxids: Vec<_> = (1..=5).map(|counter| propose(&mut leader, counter)).collect();
     for zxid in &zxids {
         history.push(*zxid, record((*zxid, 1)));
@@ -91,8 +91,8 @@ fn sign(leader: &mut Leader, now: Instant, zxid: Zxid, history: &History) -> Vec
     actions(leader)
 }
 
-/// A snapshot that counts as sent may still be in the kernel's buffers, so the leader must wait until the learner has
-/// installed it. Earlier versions did not wait, and queued live traffic in memory.
+/// A snapshot that counts as sent may still be in the kernel's buffers. The leader must therefore send nothing more
+/// until the learner has installed the snapshot. Otherwise new proposals would pile up in memory.
 #[test]
 fn nothing_is_sent_while_a_learner_installs_its_state() {
     let (mut leader, mut history) = sending_snapshot();
@@ -160,7 +160,7 @@ fn a_catching_up_learner_may_only_send_pings() {
 }
 
 /// A small snapshot fits into the kernel's buffers, so it counts as sent even if the joining server reads nothing. The
-/// leader must not queue live traffic for such a server.
+/// leader must not queue new proposals and commits for such a server.
 #[test]
 fn a_joining_server_is_sent_nothing_between_new_leader_and_its_ack() {
     let (mut leader, mut history) = (established(), short_history());

@@ -29,7 +29,7 @@ fn leading() -> Leader {
     leader
 }
 
-/// Proposes a reconfiguration with this counter.
+/// Proposes the configuration `text` as the transaction with zxid (5, `counter`).
 fn reconfigure(leader: &mut Leader, text: &str, counter: u32) -> Arc<Membership> {
     let made = membership(text, zxid(5, counter));
     leader.reconfigure(zxid(5, counter), made.clone());
@@ -198,7 +198,7 @@ fn a_reconfiguration_needs_both_quorums_and_earlier_proposals_only_the_old_one()
     assert!(caused.contains(&sent(A, activates.clone())) && caused.contains(&sent(d, activates)));
     let data = Bytes::from([&to_1[..], &record((zxid(5, 2), 1))].concat());
     assert!(caused.contains(&sent(C, QuorumPacket::with_data(PacketType::INFORMANDACTIVATE, zxid(5, 2), data))));
-    // The reconfiguration commits first, then the later proposals with the new configuration's quorum.
+    // The reconfiguration commits first. The later proposals then commit with a quorum of the new configuration.
     let order: Vec<_> = caused.iter().filter(|action| !matches!(action, LeaderAction::Send { .. })).cloned().collect();
     assert_eq!(order, [committed(2), activate(&made, 1), committed(3)]);
     assert_eq!(leader.membership(), &made);
@@ -301,7 +301,7 @@ fn a_removed_leader_designates_the_most_current_follower_and_waits_for_learners_
     assert_eq!(actions(&mut leader), []);
     leader.link_closed(A);
     assert_eq!(actions(&mut leader), []);
-    // Each learner saves the configuration before it disconnects.
+    // Each learner saves the configuration before it disconnects, so a closed link counts as a confirmation.
     leader.link_closed(B);
     assert_eq!(actions(&mut leader), [LeaderAction::Saved]);
     leader.link_closed(C);
@@ -327,8 +327,8 @@ fn a_removed_leader_steps_down_even_if_learners_stay_connected() {
     assert!(now.since(NOW) <= limit, "expected a step-down soon after syncLimit, took {:?}", now.since(NOW));
 }
 
-/// Strimzi issue 8675: host names are compared without resolving them. A leader that mistook itself for another server
-/// would never commit again.
+/// Strimzi issue 8675: a leader that mistakes itself for another server never commits again. So the leader compares
+/// host names without resolving them when it looks for itself in a new configuration.
 #[test]
 fn strimzi8675_a_leader_keeps_leading_if_it_stays_a_voter_at_the_same_quorum_address() {
     for (text, designated) in [
@@ -339,7 +339,7 @@ fn strimzi8675_a_leader_keeps_leading_if_it_stays_a_voter_at_the_same_quorum_add
         ("server.1=a:1:2:observer\nserver.2=b:1:2\nserver.3=c:1:2", 2),
         // A server of weight 0 never leads.
         ("server.2=b:1:2\nserver.3=c:1:2\ngroup.1=2:3\nweight.2=0", 3),
-        // No other server can lead, so this one leads at its new address.
+        // No other server can lead, so the leader stays and moves to its new address.
         ("server.1=a:7:2", 1),
     ] {
         let mut leader = leading();
@@ -374,7 +374,7 @@ fn only_connected_up_to_date_followers_count_as_synced() {
     let mut leader = leading();
     let synced: BTreeSet<_> = leader.synced().collect();
     assert_eq!(synced, BTreeSet::from([1, 2, 3].map(ServerId)), "an observer acknowledges nothing");
-    // Server 9 follows without a vote. It is listed, because a reconfiguration could give it one.
+    // Server 9 follows without a vote. It still counts as synced, because a reconfiguration could make it a voter.
     join(&mut leader, LinkId(4), follower_info(9, 4), zxid(4, 7), &history());
     assert!(leader.synced().any(|server| server == ServerId(9)));
     leader.link_closed(A);

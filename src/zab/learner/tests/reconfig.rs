@@ -4,7 +4,7 @@ use super::*;
 use crate::time::WallTime;
 use crate::wire::txn::{Txn, TxnHeader, TxnRecord};
 
-/// A reconfig transaction with this zxid.
+/// Returns the record of a reconfig transaction with this zxid, and the text of its configuration.
 fn reconfiguration(zxid: Zxid) -> (Bytes, Bytes) {
     let text = format!("server.1=a:1:2\nserver.2=b:1:2\nversion={:x}", zxid.0);
     let header = TxnHeader { session: SessionId(1), cxid: 1, zxid, time: WallTime(0), op: OpCode::RECONFIG };
@@ -34,7 +34,7 @@ fn a_configuration_is_seen_before_it_is_logged_and_activated_on_commit() {
     let data = Bytes::from([&to_lead(3)[..], &record].concat());
     let caused = feed(&mut learner, [QuorumPacket::with_data(PacketType::INFORMANDACTIVATE, zxid(5, 1), data)]);
     assert_eq!(caused, [seen.clone(), logged.clone(), LearnerAction::Commit(zxid(5, 1)), activated]);
-    // Without an activation packet, the reconfiguration is old and has been superseded.
+    // A plain COMMIT, unlike COMMITANDACTIVATE, does not activate the configuration: a newer one has superseded it.
     let mut learner = in_diff(false);
     let caused = feed(&mut learner, [proposal, commit(zxid(5, 1))]);
     assert_eq!(caused, [seen, logged, LearnerAction::Commit(zxid(5, 1))]);
@@ -68,8 +68,8 @@ fn uptodate_activates_the_new_leader_configuration_before_later_ones() {
     );
 }
 
-/// An Apache leader's NEWLEADER can carry a configuration that was proposed in its own term and is not committed yet.
-/// Simulator seed 1319 found this case with a leader that behaved the same way.
+/// An Apache leader's NEWLEADER can carry an uncommitted configuration that the leader proposed in its current term.
+/// Simulator seed 1319 found this case with a simulated leader that sent such a NEWLEADER.
 #[test]
 fn uptodate_does_not_activate_an_uncommitted_new_leader_configuration() {
     let (record, text) = reconfiguration(zxid(5, 2));

@@ -19,7 +19,7 @@ struct History {
     tree: Tree,
     log: String,
     session: SessionId,
-    /// Added to the digests in new records.
+    /// A value that is added to the digest of each new record. Tests set it to nonzero to produce wrong digests.
     digest_error: u64,
 }
 
@@ -75,8 +75,8 @@ impl History {
         read_files(&self.files, damage).expect("accepted").expect("data")
     }
 
-    /// Reads the files as an ensemble member would. Returns the last zxid, and whether the member may still vote
-    /// because no transaction seems to be missing.
+    /// Reads the files as an ensemble member would. Returns the last zxid, and whether the member may still vote. It
+    /// may vote if no transaction seems to be missing.
     fn as_member(&self) -> (Zxid, bool) {
         let found = self.found(Damage::StopBefore);
         (found.tree.view().zxid(), found.doubts.is_empty() && found.dropped == 0)
@@ -121,7 +121,8 @@ fn data_inside_a_bad_record_is_never_applied() {
     let found = history.append(&outer[..outer.len() - 50]).found(Damage::Refuse);
     assert_eq!(found.transactions, 2);
     assert_eq!(found.warnings, [format!("log.100000001: dropped an incomplete record at offset {start}")]);
-    // Corrupt the length too. The reader then cannot tell where the record ends, so the member loses its vote.
+    // Also corrupt the record's length. The reader cannot tell where the record ends, so the member loses its right to
+    // vote.
     history.files.get_mut("log.100000001").expect("a log")[start + 8] = 0xff;
     assert_eq!(history.as_member(), (zxid(1, 2), false));
 }
