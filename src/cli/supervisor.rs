@@ -79,7 +79,10 @@ impl Restorer for Supervisor {
     fn restore(&self, current: Version, body: &mut dyn Read) -> RestoreResult {
         restore::stage(&self.staging, current, body)
             .map_err(|error| format!("Restore failed, the data is unchanged: {error}"))?;
-        tracing::warn!(target: "server", "stopping the server to replace its data with the received snapshot");
+        tracing::warn!(
+            target: "server",
+            "admin command `restore` uploaded a snapshot, stopping the server to replace its data with that snapshot"
+        );
         let (reply, result) = mpsc::channel();
         let mut state = self.state();
         state.restore = Some(reply);

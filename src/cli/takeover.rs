@@ -80,7 +80,9 @@ fn note_use(config: &Config) {
     {
         tracing::warn!(
             target: "import",
-            file = %file.display(), %error, "cannot write marker file, outdated data may be imported if {FOLDER} is lost"
+            file = %file.display(), %error,
+            "cannot write marker file that records that {FOLDER} is in use. If {FOLDER} is lost, the next start may \
+             import outdated data from {APACHE_FOLDER}"
         );
     }
 }

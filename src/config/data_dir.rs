@@ -191,7 +191,8 @@ pub fn expect_log(data_dir: &Path, data_log_dir: &Path) {
     {
         tracing::warn!(
             target: "storage",
-            file = %expected.display(), %error, "cannot write marker file, an unmounted dataLogDir may go unnoticed"
+            file = %expected.display(), %error,
+            "cannot write marker file; without it, a later start may not detect that dataLogDir is not mounted"
         );
     }
 }

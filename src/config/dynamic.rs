@@ -225,8 +225,8 @@ impl DynamicFiles {
             tracing::warn!(
                 target: "ensemble",
                 %error,
-                "cannot copy the ensemble's configuration to dataDir; it will be lost if the target folder of the \
-                 zoo.cfg symlink is replaced"
+                "cannot copy the ensemble's configuration to dataDir; zoo.cfg is a symlink, and the configuration will \
+                 be lost if the folder that it points into is replaced"
             );
         }
         let is_beside = self.static_file.as_ref() == Some(&self.in_data_dir);

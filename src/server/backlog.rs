@@ -57,7 +57,7 @@ impl<'a> Backlog<'a> {
         if let Err(error) = self.keep(&bytes) {
             tracing::debug!(
                 target: "ensemble",
-                %error, "cannot buffer the snapshot on disk, serializing it at the learner's pace"
+                %error, "cannot buffer the snapshot on disk, sending it only as fast as the learner reads it"
             );
             self.send_all()?;
             self.first = Some(bytes);

@@ -130,7 +130,8 @@ impl SlowOperations {
                 threshold_ms = self.threshold.as_millis() as u64,
                 %through,
                 others_since_the_last_warning = unsaid,
-                "writing and syncing the log took longer than fsync.warningthresholdms, delaying writes: is the disk shared?"
+                "writing and syncing the log took longer than fsync.warningthresholdms, delaying writes; \
+                 check whether other processes use the same disk"
             );
         }
         Some(now - (write + sync)..now)

@@ -186,7 +186,7 @@ fn log_report(report: &Report) {
         Report::SnapshotFailed { zxid, error } => {
             tracing::error!(target: "storage", %zxid, %error, "snapshot failed; the log is not affected");
         }
-        Report::Purged { files } => tracing::info!(target: "storage", ?files, "old files removed"),
+        Report::Purged { files } => tracing::info!(target: "storage", ?files, "purged old snapshots or log segments"),
         Report::Truncated { through } => {
             tracing::warn!(target: "storage", %through, "truncated the log at the leader's request");
         }

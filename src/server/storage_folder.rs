@@ -100,8 +100,8 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
         tracing::error!(
             target: "storage",
             %damage,
-            "skipped a damaged snapshot; all data was recovered from an older snapshot and the log. The damaged file is \
-             kept as *.damaged until there are enough valid snapshots"
+            "skipped a damaged snapshot; all data was recovered from an older snapshot and the log. The damaged file \
+             is kept as *.damaged until there are enough valid snapshots"
         );
     }
     if let Some(torn) = &recovered.log.repairs.torn {
@@ -121,7 +121,7 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
         );
     }
     for note in &recovered.log.repairs.notes {
-        tracing::info!(target: "storage", note, "transaction log recovery reported a detail");
+        tracing::info!(target: "storage", note, "ignored a damaged log marker file during recovery");
     }
     if let (mismatches @ 1.., Some(first)) = recovered.digest_mismatches {
         tracing::error!(target: "storage", mismatches, %first, "tree digest differs from the digest in the log");
@@ -132,7 +132,7 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
         znodes = recovered.tree.view().node_count(),
         sessions = recovered.sessions.len(),
         took_ms = clock::now().since(start).as_millis() as u64,
-        "recovered"
+        "recovered the data from disk"
     );
     let core = LogCore::open(&mut *folder.disk, options.storage.clone(), &recovered.log, options.log_id)?;
     Ok(Recovered {
@@ -167,10 +167,13 @@ impl Reporter {
         match progress {
             Progress::Snapshot { zxid, read, len } => {
                 let percent = (read * 100).checked_div(len).unwrap_or(100).min(100);
-                tracing::warn!(target: "storage", snapshot = %zxid, percent, "recovering");
+                tracing::warn!(target: "storage", snapshot = %zxid, percent, "still recovering: loading the snapshot");
             }
             Progress::Log { zxid, transactions, segments_left } => {
-                tracing::warn!(target: "storage", %zxid, transactions, segments_left, "recovering");
+                tracing::warn!(
+                    target: "storage",
+                    %zxid, transactions, segments_left, "still recovering: replaying the transaction log"
+                );
             }
         }
     }

@@ -167,7 +167,7 @@ pub fn install(options: &Options, apache: Standing, found: Found, epochs: Option
         let now = clock::now();
         if now.since(reported).as_secs() >= 1 {
             reported = now;
-            tracing::warn!(target: "import", "writing the imported snapshot");
+            tracing::warn!(target: "import", "still writing the imported data as a snapshot");
         }
     };
     import::install(disk, import, &recovered.log, options.storage.clone(), log_ids, &mut progress)

@@ -95,7 +95,9 @@ fn create_folder(folder: &Path) -> io::Result<()> {
             Ok(sibling) => return symlink(sibling, folder),
             Err(error) => tracing::warn!(
                 target: "import",
-                link = %place.display(), %error, "cannot create the export folder beside the symlink's target; a real folder will replace the symlink"
+                link = %place.display(), %error,
+                "cannot create the export folder beside the symlink's target; the export will replace the symlink \
+                 with a regular folder"
             ),
         }
     }

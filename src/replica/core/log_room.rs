@@ -50,7 +50,9 @@ impl LogRoom {
             let bytes_left = admit_through.saturating_sub(self.given);
             tracing::warn!(
                 target: "storage",
-                bytes_left, "no disk space for another log segment, using the remaining space in the log"
+                bytes_left,
+                "no disk space for another log segment; writes will be refused when the preallocated log space is used \
+                 up"
             );
         }
         self.admit_through = admit_through;

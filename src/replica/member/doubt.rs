@@ -42,7 +42,8 @@ pub(super) fn update_mark_after_election(cx: &mut Context<'_>, outcome: &Outcome
         if !cx.options.is_new {
             tracing::warn!(
                 target: "ensemble",
-                "leading although this member may have lost acknowledged writes: no other voter has a better history"
+                "this member becomes leader although it may have lost acknowledged writes, because no other voter \
+                 reported newer data"
             );
         }
         save_mark(cx, false);
@@ -50,7 +51,8 @@ pub(super) fn update_mark_after_election(cx: &mut Context<'_>, outcome: &Outcome
         tracing::warn!(
             target: "ensemble",
             leader = outcome.leader.0,
-            "this member is empty but the ensemble has data, joining without a vote until it has the leader's history"
+            "this member has no data but the ensemble does; its vote does not count in elections until it has \
+             synchronized with the leader"
         );
         save_mark(cx, true);
     }

@@ -75,7 +75,9 @@ fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>
     if source == DataSource::Disk && newest.has_moved(cx.options.my_id, &recovered) {
         tracing::warn!(
             target: "ensemble",
-            %members, "ignoring the configuration in /zookeeper/config, because its addresses differ from those in zoo.cfg"
+            %members,
+            "ignoring the configuration in /zookeeper/config, because its server addresses differ from those in \
+             zoo.cfg; the data may have been copied from another ensemble"
         );
         return None;
     }
@@ -90,8 +92,9 @@ fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>
         tracing::warn!(
             target: "ensemble",
             %members,
-            "/zookeeper/config has a newer configuration than zoo.cfg and its dynamic files. A leader therefore needs a \
-             quorum in both configurations. If zoo.cfg is right, add the line version={version:x} after its server.N lines"
+            "/zookeeper/config has a newer configuration than this server's configuration files, so a leader needs a \
+             quorum of both the old and the new members. To use only the members in zoo.cfg, add the line \
+             version={version:x} after its server.N lines and restart this server"
         );
     }
     Some(Arc::new(recovered))

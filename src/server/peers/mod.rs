@@ -225,7 +225,7 @@ fn open(bind: &address::Bind, tries_max: u32) -> Result<Listener, BindError> {
         if tries_max > 0 && tries >= tries_max {
             return Err(last);
         }
-        tracing::warn!(target: "ensemble", error = %last, "the election port cannot be opened yet");
+        tracing::warn!(target: "ensemble", error = %last, "cannot open the election port, retrying");
         thread::sleep(BIND_PAUSE);
     }
 }

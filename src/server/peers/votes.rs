@@ -341,7 +341,8 @@ impl Votes {
         } else {
             tracing::info!(
                 target: "ensemble",
-                server = to.0, %error, "election port of peer is unreachable, retrying while a vote is pending"
+                server = to.0, %error,
+                "election port of peer is unreachable, retrying as long as this server has a vote to send to it"
             );
         }
     }
@@ -452,7 +453,7 @@ impl Votes {
         if !self.make_place(from) {
             tracing::debug!(
                 target: "ensemble",
-                peer = %stream.peer(), id = from.0, "invalid server id, closing connection"
+                peer = %stream.peer(), id = from.0, "invalid server id on the election port, closing connection"
             );
             return;
         }

@@ -134,8 +134,8 @@ fn can_keep(own: &Membership, leaders_text: &[u8]) -> bool {
         target: "ensemble",
         %text,
         "cannot join the reconfigured ensemble because reconfigEnabled is false on this server. Set \
-         reconfigEnabled=true on all servers and restart this one. Or, if the members in its zoo.cfg are correct, \
-         add the line version={version:x} after its server.N lines"
+         reconfigEnabled=true on all servers and restart this one. Or, if the members in its zoo.cfg are correct, add \
+         the line version={version:x} after its server.N lines, so that it joins with those members after a restart"
     );
     false
 }
@@ -148,8 +148,8 @@ pub(super) fn log_if_older(cx: &Context<'_>, activated: &Membership) {
     if cx.is_reconfig_enabled() && activated.version < present.version && !activated.same_members(present) {
         tracing::error!(
             target: "ensemble",
-            activated = format_args!("{:x}", activated.version),
-            present = format_args!("{:x}", present.version),
+            leader_version = format_args!("{:x}", activated.version),
+            own_version = format_args!("{:x}", present.version),
             "the leader's configuration is older than this server's, ignoring it. This happens if the data was \
              wiped or restored and the configuration files were kept. To fix it, remove the version suffix from the \
              name of the dynamic file and from dynamicConfigFile on each server"

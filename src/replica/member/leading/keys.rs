@@ -29,7 +29,7 @@ pub(super) fn finish(zab: &mut Leader, core: &mut Core, plan: KeyPlan, zxid: Zxi
     zab.key_proposed(plan);
     match plan {
         KeyPlan::Use => {
-            tracing::info!(target: "ensemble", %zxid, "session password key activated, all members support it");
+            tracing::info!(target: "ensemble", %zxid, "secret session passwords enabled, all members support them");
         }
         // The key was already withdrawn, so no connections need closing. The withdrawal is only repeated for a learner
         // that missed it.
@@ -37,8 +37,9 @@ pub(super) fn finish(zab: &mut Leader, core: &mut Core, plan: KeyPlan, zxid: Zxi
         KeyPlan::Withdraw => {
             tracing::info!(
                 target: "ensemble",
-                "switching to Apache's session passwords, closing client connections: a server does not support secret \
-                 passwords or has zoo.sessionPasswords=apache"
+                "a server cannot use secret session passwords (it is an Apache server, an older release, or has \
+                 zoo.sessionPasswords=apache), switching to Apache's session passwords. Clients are disconnected once \
+                 and keep their sessions"
             );
             clients::close_users_of_key(core);
         }

@@ -77,7 +77,7 @@ pub(super) fn is_taken(
     if is_taken {
         tracing::warn!(
             target: "ensemble",
-            server = server.0, peer = ?links.peer(link), %present,
+            server = server.0, new_peer = ?links.peer(link), existing_peer = %present,
             "two servers use the same id, closing the newer connection; check the myid files"
         );
     }
