@@ -327,7 +327,7 @@ pub struct EnsembleReport {
     pub contacts: Vec<ServerId>,
     /// The leader's learners.
     pub learners: Vec<LearnerReport>,
-    /// On a learner: the number of `sync` requests that wait for the leader's answer.
+    /// On the leader: the number of unanswered `sync` requests, from its own clients and from learners.
     pub pending_syncs: u64,
     /// Transactions after which this server's digest differed from the leader's.
     pub digest_mismatches: u64,

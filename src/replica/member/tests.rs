@@ -630,9 +630,11 @@ fn a_sync_waits_until_a_quorum_confirms_the_leader() {
     world.paused = BTreeSet::from([1, 2]);
     let (item, body) = sync(2);
     assert_eq!(world.ask(3, item, body), [], "no quorum has confirmed the leader since the sync");
+    let pending = |world: &World| world.servers[&3].report(Question::Stats).ensemble.unwrap().pending_syncs;
+    assert_eq!(pending(&world), 1, "the metric `pending_syncs` counts the sync");
     world.paused = BTreeSet::from([1]);
     world.run(200);
-    assert_eq!(world.answers(3).len(), 1);
+    assert_eq!((world.answers(3).len(), pending(&world)), (1, 0));
 }
 
 /// ZOOKEEPER-1277: an epoch can run out in the middle of any operation that creates several transactions at once.

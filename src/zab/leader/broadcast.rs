@@ -212,6 +212,11 @@ impl Leader {
         (1..=servers.len()).find(|count| is_quorum(&servers[..*count])).map(|count| reached[count - 1].0)
     }
 
+    /// The number of `sync` requests that are not answered yet.
+    pub fn pending_syncs(&self) -> usize {
+        self.syncs.len()
+    }
+
     /// Queues a client's sync. `after` is the last transaction created before the sync, even if it is not proposed yet.
     /// If the sync came from a learner, the answer is a SYNC packet. If it came from this server, the answer is
     /// [`LeaderAction::SyncDone`]. Each server gets its answers in order.

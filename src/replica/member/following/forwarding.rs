@@ -50,11 +50,6 @@ impl Forwarding {
         self.waiting.has_line(session)
     }
 
-    /// The number of `sync` requests that wait for the leader's response.
-    pub(super) fn pending_syncs(&self) -> usize {
-        self.waiting.syncs()
-    }
-
     /// Forwards a client request to the leader, or answers it locally in request order.
     pub(super) fn forward_write(&mut self, core: &mut Core, zab: &mut Learner, bodies: &[u8], write: &Write) {
         if self.waiting.has_moved(write.session, write.connection) {

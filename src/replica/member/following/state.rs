@@ -217,8 +217,7 @@ impl Following {
     }
 
     pub(crate) fn complete_report(&self, report: EnsembleReport) -> EnsembleReport {
-        let pending_syncs = self.forwarding.pending_syncs() as u64;
-        EnsembleReport { leader: Some(self.zab.leader()), pending_syncs, ..report }
+        EnsembleReport { leader: Some(self.zab.leader()), ..report }
     }
 }
 

@@ -171,11 +171,6 @@ impl WaitingLines {
         self.newest.get(&session).is_some_and(|newest| *newest != connection)
     }
 
-    /// How many `sync` requests wait.
-    pub(super) fn syncs(&self) -> usize {
-        self.syncs.len()
-    }
-
     /// Completes the oldest `sync`. All transactions up to `zxid` must already be applied. Returns the session that
     /// sent the `sync`, or [`SessionId::NONE`] if this server sent it for itself.
     pub(super) fn sync_done(&mut self, zxid: Zxid) -> Option<SessionId> {

@@ -221,7 +221,12 @@ impl Leading {
                 u64::from(last.counter())
             },
         });
-        EnsembleReport { outstanding_proposals: self.zab.outstanding() as u64, learners: learners.collect(), ..report }
+        EnsembleReport {
+            outstanding_proposals: self.zab.outstanding() as u64,
+            pending_syncs: self.zab.pending_syncs() as u64,
+            learners: learners.collect(),
+            ..report
+        }
     }
 }
 
