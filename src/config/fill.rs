@@ -209,6 +209,7 @@ impl Config {
             frame_bytes_max: self.client.request_len_max as usize,
             queued_bytes_max: server::options::queued_bytes_max(self.cores.shards.len()),
             held_bytes_max: server::options::held_bytes_max(self.cores.shards.len()),
+            watch_visits_max: server::options::WATCH_VISITS_MAX,
             hash_seed,
             auth: self.auth_options(),
             enforced_schemes: self.access.enforced_schemes.clone(),

@@ -75,6 +75,39 @@ pub const fn is_long(op: OpCode) -> bool {
     )
 }
 
+/// The watches that a request may set.
+#[derive(Debug, PartialEq, Eq)]
+pub enum NewWatches<'a> {
+    /// The request sets no watch.
+    None,
+    /// The request sets at most one watch.
+    One {
+        /// The watched path.
+        path: Cow<'a, str>,
+        /// Whether the watch also covers the path's descendants.
+        is_recursive: bool,
+    },
+    /// The request may set watches on any number of paths.
+    Many,
+}
+
+/// Finds out which watches [`answer`] may set for this request, without executing it.
+pub fn new_watches(op: OpCode, body: &[u8]) -> NewWatches<'_> {
+    let body = &mut Reader::new(body);
+    match op {
+        OpCode::EXISTS | OpCode::GET_DATA | OpCode::GET_CHILDREN | OpCode::GET_CHILDREN2 => {
+            let request = PathWatchRequest::decode(body).ok().filter(|request| request.watch);
+            request.map_or(NewWatches::None, |request| NewWatches::One { path: request.path, is_recursive: false })
+        }
+        OpCode::ADD_WATCH => decode_path_kind(body).map_or(NewWatches::None, |request| NewWatches::One {
+            is_recursive: WatchKind::from_add_watch_mode(request.kind) == Some(WatchKind::PersistentRecursive),
+            path: request.path,
+        }),
+        OpCode::SET_WATCHES | OpCode::SET_WATCHES2 => NewWatches::Many,
+        _ => NewWatches::None,
+    }
+}
+
 /// Answers a request for which [`is_read`] is true, and returns the reply's error code.
 ///
 /// # Panics

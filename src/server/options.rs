@@ -100,6 +100,7 @@ impl Options {
                 frame_bytes_max: FRAME_BYTES_MAX,
                 queued_bytes_max: queued_bytes_max(cores.shards.len()),
                 held_bytes_max: held_bytes_max(cores.shards.len()),
+                watch_visits_max: WATCH_VISITS_MAX,
                 hash_seed,
                 auth: pipeline.auth.clone(),
                 enforced_schemes: BTreeSet::new(),
@@ -249,6 +250,9 @@ pub const SYNC_WARNING: Duration = Duration::from_secs(1);
 /// Apache's default for `jute.maxbuffer`.
 pub const FRAME_BYTES_MAX: usize = 0xf_ffff;
 
+/// The default of [`ShardOptions::watch_visits_max`]. Visiting this many watches takes about 4 ms.
+pub const WATCH_VISITS_MAX: usize = 256 << 10;
+
 /// Server-wide limit on the bytes of requests that wait for the disk. On a machine with little memory,
 /// `WAITING_MEMORY_PART` sets a lower limit.
 const QUEUED_BYTES_MAX: usize = 256 << 20;
@@ -298,6 +302,9 @@ pub struct ShardOptions {
     /// incomplete requests. A shard may exceed its share as long as the whole server stays within the limit. If both
     /// the share and the limit are exceeded, the shard closes its connection with the largest backlog.
     pub held_bytes_max: usize,
+    /// How many watches a shard may visit without serving its other clients. If a batch triggers more, the shard fires
+    /// them in slices of this size. Must be at least 1.
+    pub watch_visits_max: usize,
     /// Seed of the watch table's hash.
     pub hash_seed: u64,
     /// Authentication and access control.

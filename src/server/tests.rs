@@ -3,6 +3,7 @@
 mod limits;
 mod secure;
 mod takeover;
+mod watch_order;
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
@@ -492,12 +493,15 @@ fn unread_responses_are_bounded_across_connections() {
 
 /// Creates `/a` with the given number of children.
 fn grow(client: &TcpStream, children: usize) {
+    let children = (0..children).map(|name| format!("/a/{name}"));
+    create_all(client, &Vec::from_iter(std::iter::once("/a".to_owned()).chain(children)));
+}
+
+fn create_all(client: &TcpStream, paths: &[String]) {
     let create = |path: String| {
         let request = CreateRequest { path: path.into(), data: None, acl: AclList::OPEN, flags: 0, ttl_ms: -1 };
         MultiOp::Create(OpCode::CREATE, request)
     };
-    let paths: Vec<_> =
-        std::iter::once("/a".to_owned()).chain((0..children).map(|name| format!("/a/{name}"))).collect();
     for (xid, paths) in (1..).zip(paths.chunks(10_000)) {
         let ops: Vec<_> = paths.iter().cloned().map(create).collect();
         let mut out = Vec::new();

@@ -272,6 +272,8 @@ impl Burst {
                 |next: &&Touched| next.spent() == first.spent() && table.paths.watchers(next.slot) == watchers;
             let run;
             (run, rest) = rest.split_at(1 + rest[1..].iter().take_while(is_alike).count());
+            // Comparing the other lists of a run takes about an eighth of the time of visiting them.
+            fired.steps += (run.len() - 1) * watchers.words().len() / 8;
             let by_mode = run.iter().fold(ByMode::default(), ByMode::with);
             if fired.collect(watchers, &by_mode, &mut self.heard) & first.spent() != 0 {
                 let slots: SmallVec<[PathSlot; 8]> = run.iter().map(|touched| touched.slot).collect();

@@ -187,6 +187,8 @@ pub(super) struct Connection {
     pub(super) held_since: Option<Instant>,
     /// Whether reading from this connection is paused because a shard-wide limit has been reached.
     pub(super) waits_for_room: bool,
+    /// Whether reading is paused until the shard has fired all [postponed](super::postponed) changes.
+    pub(super) is_postponed: bool,
     /// Whether the next request is a slow read that must wait for earlier writes. If so, the shard takes no more
     /// requests from this connection until those writes are answered. A slow read is not queued, because it would block
     /// the shard: when writes complete, the queued reads of all connections run without yielding.
@@ -250,6 +252,7 @@ impl Connection {
             load,
             held_since: None,
             waits_for_room: false,
+            is_postponed: false,
             waits_with_long_read: false,
             held: 0,
             in_writer: 0,
@@ -287,9 +290,10 @@ impl Connection {
         }
     }
 
-    /// Whether reading is paused because too many requests wait for the disk.
+    /// Whether reading is paused because of the server: too many requests wait for the disk, or changes are postponed.
     pub(super) fn waits_for_disk(&self) -> bool {
         self.waits_for_room
+            || self.is_postponed
             || self.waits_with_long_read && !self.queue.is_empty()
             || self.queue.len() >= QUEUE_MAX
             || self.queue_bytes >= QUEUE_PAUSE_BYTES

@@ -33,14 +33,37 @@ const BURST_BYTES_MAX: usize = 256 << 10;
 /// The watch events of one batch. Some events may be held back to be fired together, as a burst. They must stay in
 /// order with other operations. So call [`State::tell_pending`] before adding a response to a connection, and
 /// [`State::fire_pending`] before setting or removing any watch.
-#[derive(Default)]
 pub(super) struct FanOut<'c> {
+    pub(super) allowance: Allowance,
     hearers: Hearers,
     /// The watchers of the current change. The list is reused to avoid allocations.
     hearing: Vec<Watcher>,
     /// The changes that will fire together in the next burst. `None` until this turn reaches its limit for firing
     /// changes one by one.
     pending: Option<Box<Pending<'c>>>,
+}
+
+/// How much more work may be done before the remaining changes are [postponed](super::postponed).
+#[derive(Clone, Copy)]
+pub(super) struct Allowance {
+    /// The number of watches that may be visited.
+    pub(super) visits: usize,
+    /// The number of changes that may be fired.
+    pub(super) changes: usize,
+}
+
+impl Allowance {
+    pub(super) const UNLIMITED: Self = Self { visits: usize::MAX, changes: usize::MAX };
+
+    pub(super) const fn is_used_up(self) -> bool {
+        self.visits == 0 || self.changes == 0
+    }
+}
+
+impl FanOut<'_> {
+    pub(super) fn new(allowance: Allowance) -> Self {
+        Self { allowance, hearers: Hearers::default(), hearing: Vec::new(), pending: None }
+    }
 }
 
 /// Tree changes whose watches have not fired yet.
@@ -64,9 +87,11 @@ impl State {
         {
             return self.add_pending(options, fan_out, change);
         }
-        let FanOut { hearers, hearing, pending } = fan_out;
+        let FanOut { allowance, hearers, hearing, pending } = fan_out;
         hearing.clear();
-        self.turn.watch_steps += pipeline::fire(&mut self.watches, change, |watcher| hearing.push(watcher));
+        let steps = pipeline::fire(&mut self.watches, change, |watcher| hearing.push(watcher));
+        self.turn.watch_steps += steps;
+        allowance.visits = allowance.visits.saturating_sub(steps);
         self.count_watchers(change, hearing.len() as u64);
         let bytes = hearing.len() * (EVENT_BYTES + change.path.len());
         if hearing.len() > 1 && self.turn.bytes + bytes > COPIED_BYTES_MAX {
@@ -111,6 +136,7 @@ impl State {
         let Some(pending) = &mut fan_out.pending else { return };
         let mut fired = pending.burst.fire(&mut self.watches);
         self.turn.watch_steps += fired.steps;
+        fan_out.allowance.visits = fan_out.allowance.visits.saturating_sub(fired.steps);
         for (at, change) in pending.changes.iter().enumerate() {
             self.count_watchers(change, fired.count(at));
         }

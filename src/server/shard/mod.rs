@@ -26,6 +26,7 @@ mod identities;
 mod lease;
 mod load;
 mod multis;
+mod postponed;
 mod publish;
 mod read_meter;
 mod reading;
@@ -77,6 +78,7 @@ use super::per_address::PerAddress;
 use super::vitals::Vitals;
 use askers::Askers;
 use connection::{Connection, Stage};
+use fan_out::Allowance;
 pub(super) use gathering::recorded;
 pub use gathering::{Gathering, Observation};
 use handshakes::Handshakes;
@@ -84,6 +86,7 @@ use identities::Identities;
 use lease::Lease;
 use load::Load;
 use multis::Multis;
+use postponed::Postponed;
 pub use reading::Reading;
 use rounds::Rounds;
 use slots::Slots;
@@ -226,6 +229,10 @@ struct State {
     is_silent: bool,
     version: Version,
     watches: WatchTable,
+    /// Changes that `version` contains, but whose watches have not all fired.
+    postponed: Option<Box<Postponed>>,
+    /// Whether the task that fires the postponed changes exists.
+    has_slice_task: bool,
     connections: Slots<Connection>,
     /// The next batch for the replica.
     outgoing: ShardBatch,
@@ -503,6 +510,7 @@ impl Shard {
 
     /// Waits up to `drain_timeout` for the remaining output to be sent, then closes all connections.
     async fn drain(self: Rc<Self>) {
+        self.fire_slice(Allowance::UNLIMITED);
         let deadline = clock::now() + self.options.drain_timeout;
         loop {
             let unsent = self
@@ -552,6 +560,8 @@ impl State {
             is_silent: false,
             version,
             watches: WatchTable::new(options.hash_seed),
+            postponed: None,
+            has_slice_task: false,
             connections: Slots::default(),
             outgoing: ShardBatch::default(),
             is_sending: false,
@@ -675,6 +685,7 @@ impl State {
         (self.lease, self.is_silent) = (Self::first_lease(standing), false);
         self.since = clock::now();
         self.version = version;
+        self.postponed = None;
         for (_, connection) in self.connections.iter_mut() {
             if connection.stage != Stage::Word {
                 connection.give_up();

@@ -16,7 +16,7 @@ use crate::replica::message::ConnectionId;
 const IN_FLIGHT_MAX: usize = 256 << 10;
 
 /// A `multi` below this size never waits if its connection has no other unanswered request.
-const SMALL_BYTES: usize = 4 << 10;
+pub(super) const SMALL_BYTES: usize = 4 << 10;
 
 /// The connections whose next request is a `multi` that has to wait, each with the request's size.
 #[derive(Debug, Default)]

@@ -9,13 +9,16 @@
 //! A batch's total output can exceed the memory: thousands of clients may have queued a read of a large znode. So the
 //! output is flushed every [`PORTION_BYTES`], and connections with too large a backlog are closed. No other task runs
 //! in between, so the order is unchanged. Large numbers of events are not copied here: see [`super::fan_out`].
+//! A batch that triggers very many watches is finished in slices: see [`super::postponed`].
 
 use std::hint::black_box;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::admin::figures::Counter;
 use crate::latency;
 use crate::replica::batch::{Published, Reply, ReplyKind, Segment};
+use crate::replica::message::ConnectionId;
 use crate::rt::clock;
 use crate::server::options::ShardOptions;
 use crate::time::Instant;
@@ -29,59 +32,96 @@ use super::{Shard, State};
 /// The shard flushes its output before the end of a turn once the output reaches this many bytes.
 const PORTION_BYTES: usize = 4 << 20;
 
+/// How much of a segment the shard has processed.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The number of changes whose watches have fired.
+    pub(super) fired: usize,
+    /// The number of responses that were delivered.
+    pub(super) delivered: usize,
+    /// The connections whose queued reads run at the end of the segment.
+    pub(super) unblocked: Vec<ConnectionId>,
+}
+
 impl Shard {
-    pub(super) fn publish(self: &Rc<Self>, published: &Published) {
+    pub(super) fn publish(self: &Rc<Self>, published: &Arc<Published>) {
+        let mut fan_out = FanOut::new(self.allowance_for(published));
         let now = clock::now();
         self.hold_answers(now);
         let own = |segment: &Segment| segment.replies[usize::from(self.number)].len() as u64;
         let answers = published.segments.iter().map(own).sum();
         let passed = now.since(published.decided);
         self.state.borrow_mut().stats.stages.record_n(latency::Stage::Publish, passed, answers);
-        let mut fan_out = FanOut::default();
-        for segment in &published.segments {
-            self.take_segment(segment, &mut fan_out, now);
+        for (index, segment) in published.segments.iter().enumerate() {
+            let (replies, mut progress) = (&segment.replies[usize::from(self.number)], Progress::default());
+            let is_postponing = self.state.borrow().postponed.is_some();
+            if is_postponing || !self.take_segment(segment, replies, &mut progress, &mut fan_out, now) {
+                self.postpone(published, index, progress, now);
+                break;
+            }
         }
         let state = &mut *self.state.borrow_mut();
         state.release_abandoned_multis();
         state.make_room(&self.options);
     }
 
-    fn take_segment<'c>(self: &Rc<Self>, segment: &'c Segment, fan_out: &mut FanOut<'c>, now: Instant) {
+    /// Processes a segment from the position `progress`, and delivers `replies`. Returns false if it stopped early
+    /// because the allowance of `fan_out` is used up. In both cases no event is left pending.
+    pub(super) fn take_segment<'c>(
+        self: &Rc<Self>,
+        segment: &'c Segment,
+        replies: &[Reply],
+        progress: &mut Progress,
+        fan_out: &mut FanOut<'c>,
+        now: Instant,
+    ) -> bool {
         self.state.borrow_mut().version = segment.version.clone();
-        let mut unblocked = Vec::new();
-        let mut fired = 0;
-        for reply in &segment.replies[usize::from(self.number)] {
-            self.fire(&segment.changes[fired..reply.changes_before], fan_out);
-            fired = reply.changes_before;
+        for reply in &replies[progress.delivered..] {
+            if !self.fire(&segment.changes[..reply.changes_before], &mut progress.fired, fan_out) {
+                return false;
+            }
             self.state.borrow_mut().tell_pending(&self.options, fan_out, State::watcher(reply.connection.slot));
-            self.state.borrow_mut().deliver(reply, &segment.frames, now, &mut unblocked);
+            self.state.borrow_mut().deliver(reply, &segment.frames, now, &mut progress.unblocked);
+            progress.delivered += 1;
             self.send_portion();
         }
-        self.fire(&segment.changes[fired..], fan_out);
+        if !self.fire(&segment.changes, &mut progress.fired, fan_out) {
+            return false;
+        }
         self.state.borrow_mut().fire_pending(&self.options, fan_out);
-        for slot in unblocked {
-            while self.state.borrow_mut().run_unblocked(&self.options, slot, now) {
+        for id in progress.unblocked.drain(..) {
+            while self.state.borrow_mut().run_unblocked(&self.options, id, now) {
                 self.send_portion();
             }
         }
+        true
     }
 
-    /// Fires the watches that `changes` trigger. Some events may remain in `fan_out` for later delivery.
-    fn fire<'c>(self: &Rc<Self>, changes: &'c [Change], fan_out: &mut FanOut<'c>) {
+    /// Fires the watches of `changes`, starting at the index `fired`, and advances that index. Some events may stay
+    /// pending in `fan_out`. If its allowance is used up, sends all pending events and returns false.
+    fn fire<'c>(self: &Rc<Self>, changes: &'c [Change], fired: &mut usize, fan_out: &mut FanOut<'c>) -> bool {
         if self.state.borrow().watches.is_empty() {
-            return;
+            *fired = changes.len();
         }
+        let changes = &changes[*fired..];
         for (at, change) in changes.iter().enumerate() {
+            if fan_out.allowance.is_used_up() {
+                self.state.borrow_mut().fire_pending(&self.options, fan_out);
+                return false;
+            }
             if at % AHEAD_MAX == 0 {
                 look_ahead(&changes[at..]);
             }
             self.state.borrow_mut().fire(&self.options, fan_out, change);
+            *fired += 1;
+            fan_out.allowance.changes -= 1;
             self.send_portion();
         }
+        true
     }
 
     /// Flushes the output if it has reached `PORTION_BYTES`.
-    fn send_portion(self: &Rc<Self>) {
+    pub(super) fn send_portion(self: &Rc<Self>) {
         if self.state.borrow().turn.bytes >= PORTION_BYTES {
             self.clone().end_turn();
         }
@@ -98,7 +138,7 @@ fn look_ahead(changes: &[Change]) {
 
 impl State {
     /// Hands an answer to its connection.
-    fn deliver(&mut self, reply: &Reply, frames: &[u8], now: Instant, unblocked: &mut Vec<u32>) {
+    pub(super) fn deliver(&mut self, reply: &Reply, frames: &[u8], now: Instant, unblocked: &mut Vec<ConnectionId>) {
         let id = reply.connection;
         match &reply.kind {
             ReplyKind::Opened { session, timeout_ms, password } => {
@@ -128,7 +168,7 @@ impl State {
                     connection.stage = Stage::Ending;
                     connection.wake_reader();
                 } else if connection.is_ready_next() {
-                    unblocked.push(id.slot);
+                    unblocked.push(id);
                 } else {
                     connection.resume();
                 }
@@ -139,8 +179,9 @@ impl State {
 
     /// Answers the connection's next queued request, if it no longer has to wait for an earlier write. Returns whether
     /// more requests may be ready.
-    fn run_unblocked(&mut self, options: &ShardOptions, slot: u32, now: Instant) -> bool {
-        let Some(connection) = self.connections.get_mut(slot) else {
+    pub(super) fn run_unblocked(&mut self, options: &ShardOptions, id: ConnectionId, now: Instant) -> bool {
+        let slot = id.slot;
+        let Some(connection) = self.connection(id) else {
             return false;
         };
         if connection.stage == Stage::Ending {

@@ -87,6 +87,9 @@ impl Shard {
                     break Flow::Yield;
                 }
             }
+            if state.postponed.as_mut().is_some_and(|postponed| !postponed.admits(connection, &state.watches, frame)) {
+                break Flow::Pause;
+            }
             let op = op_of(frame);
             let is_long = op.is_some_and(read::is_long);
             // Authentication hashes and sorts identities. That is slow, so check the clock before the next request.
