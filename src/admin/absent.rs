@@ -43,7 +43,7 @@ pub(super) const SUMMARIES: &[&str] = &[
     "write_commit_proc_req_queued",
 ];
 
-/// Apache's summaries with percentiles that this server always reports as zero.
+/// Apache's summary metrics that have percentiles. This server always reports the ones listed here as zero.
 pub(super) const LATENCIES: &[&str] = &[
     "dead_watchers_cleaner_latency",
     "jvm_pause_time_ms",

@@ -1,8 +1,9 @@
 //! Formats the responses to four-letter commands.
 //!
-//! Sources: the classes of `org.apache.zookeeper.server.command`, `ServerStats`, `ServerCnxn.dumpConnectionInfo`,
-//! `ExpiryQueue.dump`, `DataTree.dumpEphemerals`, `WatchManager`, `ZooKeeperServer.dumpConf` and `dumpMonitorValues`.
-//! The formats were compared byte by byte with a running server. Output that Java lists in hash order is sorted here.
+//! The formats come from Apache's source: the classes of `org.apache.zookeeper.server.command`, `ServerStats`,
+//! `ServerCnxn.dumpConnectionInfo`, `ExpiryQueue.dump`, `DataTree.dumpEphemerals`, `WatchManager`,
+//! `ZooKeeperServer.dumpConf` and `dumpMonitorValues`. They were compared byte by byte with the output of a running
+//! Apache server. Output that Java lists in hash order is sorted here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Write};
@@ -140,7 +141,7 @@ fn line(out: &mut String, name: &str, value: impl Display) {
     put(out, format_args!("{name}{value}\n"));
 }
 
-/// Appends a heading and one tab-indented line per member.
+/// Appends a heading, followed by one tab-indented line for each item in `members`.
 fn group<T: Display>(out: &mut String, heading: std::fmt::Arguments<'_>, members: impl IntoIterator<Item = T>) {
     put(out, format_args!("{heading}\n"));
     for member in members {

@@ -105,7 +105,7 @@ impl Command {
         )
     }
 
-    /// The body of a successful response.
+    /// The JSON body of a successful response. `own` holds the fields that are specific to this command.
     pub fn success(self, mut own: Fields) -> String {
         own.extend(fields!["command" => self.name(), "error" => Json::Null]);
         Json::Object(own).to_string()

@@ -46,7 +46,7 @@ names! {
         DigestMismatches = "digest_mismatches_count",
         /// Records written to the audit log since the server started.
         AuditWritten = "audit_written_count",
-        /// Records that the audit log has dropped since the server started.
+        /// The number of audit records that were dropped since the server started.
         AuditDropped = "audit_dropped_count",
         /// Connections closed because too many TLS handshakes were in progress.
         TlsHandshakesExceeded = "tls_handshake_exceeded",
@@ -118,7 +118,7 @@ names! {
         NodeDeletedWatches = "node_deleted_watch_count",
         /// Watches fired by one NodeDataChanged.
         NodeChangedWatches = "node_changed_watch_count",
-        /// Watches fired by one NodeChildrenChanged.
+        /// The number of watches that one NodeChildrenChanged event fired.
         NodeChildrenWatches = "node_children_watch_count",
         /// Microseconds from the start of an election until this server knew the leader.
         ElectionTime = "election_time",
@@ -126,7 +126,7 @@ names! {
         UnavailableTime = "unavailable_time",
         /// Like `UnavailableTime`, for elections that this server won.
         LeaderUnavailableTime = "leader_unavailable_time",
-        /// From the end of an election until this server served as a follower, microseconds.
+        /// The time from the end of an election until this server started serving as a follower, in microseconds.
         FollowerSyncTime = "follower_sync_time",
         /// Like `FollowerSyncTime`, for an observer.
         ObserverSyncTime = "observer_sync_time",
@@ -134,8 +134,8 @@ names! {
         InflightDiffs = "inflight_diff_count",
         /// Like `InflightDiffs`, but for SNAP synchronizations.
         InflightSnaps = "inflight_snap_count",
-        /// The number of transactions in each batch that this server created. It serves as the queue size, because all
-        /// these transactions waited in the queue until the batch started.
+        /// The number of transactions in each batch that this server created. It is reported as the queue size, because
+        /// all these transactions waited in the queue until the batch started.
         PrepQueueSize = "prep_processor_queue_size",
         /// The number of requests that a learner took from its shards in one iteration of its event loop.
         LearnerQueueSize = "learner_request_processor_queue_size",
@@ -180,14 +180,16 @@ names! {
         Read = "readlatency",
         /// A write, from its arrival to its answer.
         Update = "updatelatency",
-        /// From a transaction's creation until a follower has received its proposal ([`Milestone::Proposed`]).
+        /// The time from a transaction's creation until a follower has received its proposal ([`Milestone::Proposed`]).
         Proposed = Milestone::Proposed.name(),
-        /// See [`Milestone::Acknowledged`].
+        /// From a transaction's creation until this leader or follower has written it to its log
+        /// ([`Milestone::Acknowledged`]).
         Acknowledged = Milestone::Acknowledged.name(),
-        /// From a transaction's creation until the leader knows that a quorum has acknowledged it
+        /// The time from a transaction's creation until the leader knows that a quorum has acknowledged it
         /// ([`Milestone::Committed`]).
         Committed = Milestone::Committed.name(),
-        /// The time until a learner hears that a transaction is committed ([`Milestone::CommitHeard`]).
+        /// The time from a transaction's creation until a learner is told that it is committed
+        /// ([`Milestone::CommitHeard`]).
         CommitHeard = Milestone::CommitHeard.name(),
         /// See [`Milestone::Applied`].
         Applied = Milestone::Applied.name(),
@@ -328,7 +330,8 @@ impl Figures {
         self.distribution(measure).map(Distribution::tally)
     }
 
-    /// Like `measure`, with quantiles.
+    /// A summary's full distribution, which also provides quantiles. `None` if the summary was never declared or
+    /// recorded.
     pub fn distribution(&self, measure: Measure) -> Option<&Distribution> {
         self.measures[measure as usize].as_ref()
     }

@@ -28,13 +28,13 @@ pub enum Word {
     Isro,
     /// All metrics, for monitoring.
     Mntr,
-    /// Whether the server is alive.
+    /// Checks whether the server is alive.
     Ruok,
     /// Resets the server's statistics.
     Srst,
     /// Server status without the list of client connections.
     Srvr,
-    /// Sets the trace mask. The new mask follows the command as eight bytes.
+    /// Server status with the list of client connections.
     Stat,
     /// Sets the trace mask. The new mask follows the command as eight bytes.
     Stmk,

@@ -33,8 +33,8 @@ pub enum State {
     Stuck,
     /// The server is shutting down.
     Stopping,
-    /// The server does not serve clients, and gives no reason. This state occurs only if the status comes from a client
-    /// port or from an Apache server.
+    /// The server does not serve clients, and gives no reason. Only the `status` subcommand reports this state, when it
+    /// queries a client port or an Apache server.
     NotServing,
 }
 
@@ -118,7 +118,7 @@ impl Role {
         [Self::Standalone, Self::Leader, Self::Follower, Self::Observer].into_iter().find(|role| role.name() == name)
     }
 
-    /// The name in lower case.
+    /// The name of the role, in lower case.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Standalone => "standalone",
@@ -134,11 +134,11 @@ impl Role {
 pub struct Health {
     /// Whether it serves clients.
     pub state: State,
-    /// The server's role, once it has synchronized.
+    /// The server's role. `None` until the server has synchronized.
     pub role: Option<Role>,
     /// The server's id in the ensemble.
     pub id: Option<ServerId>,
-    /// Its leader.
+    /// The id of the server's leader.
     pub leader: Option<ServerId>,
     /// The last transaction that its clients can see.
     pub zxid: Option<Zxid>,

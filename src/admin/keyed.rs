@@ -11,15 +11,15 @@ use crate::tree::quota::{StatsTrack, limits_path, stats_path};
 /// All metrics that are reported per namespace or per learner.
 #[derive(Clone, Debug, Default)]
 pub struct Keyed {
-    /// Bytes per read.
+    /// The number of bytes per read, for each namespace.
     pub reads: Namespaces<Distribution>,
     /// Bytes per write.
     pub writes: Namespaces<Distribution>,
-    /// The quota totals of each namespace. See [`quotas`].
+    /// The number of requests that a hard quota rejected.
     pub quota_errors: Namespaces<u64>,
     /// The quota limits and usage of each namespace, as read by [`quotas`].
     pub quotas: Namespaces<QuotaSums>,
-    /// The learners of a leader.
+    /// On a leader: the measurements of each learner.
     pub learners: BTreeMap<ServerId, LearnerFigures>,
 }
 
@@ -46,7 +46,7 @@ impl Keyed {
 pub struct LearnerFigures {
     /// The number of entries in the leader's send queue for this learner.
     pub queue_size: Distribution,
-    /// Time spent in that queue.
+    /// The time that entries spend in the leader's send queue for this learner.
     pub queue_time: Histogram,
     /// Time from a proposal to its acknowledgment. `None` before the first acknowledgment, so always `None` for
     /// observers.

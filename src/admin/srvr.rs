@@ -3,7 +3,7 @@
 use super::health::parse_zxid;
 use crate::ids::Zxid;
 
-/// Every server includes this text in its response while it has no role, for example during an election.
+/// A server's response to `srvr` contains this text while the server has no role, for example during an election.
 pub const NOT_SERVING: &str = "not currently serving requests";
 
 /// A parsed `srvr` response from a server that reports its role. A field is `None` if its line is missing or malformed.

@@ -36,7 +36,7 @@ pub struct Status {
     pub data_dir_bytes: u64,
     /// Bytes in the log directory, as shown by the `dirs` and `conf` commands.
     pub log_dir_bytes: u64,
-    /// The memory lines of `envi`, which are omitted if this is `None`.
+    /// The memory figures that `envi` prints. If this is `None`, `envi` omits those lines.
     pub memory: Option<MemoryStatus>,
     /// For the `hash` command: the tree's digest at every 128th zxid, oldest first. Only the last [`DIGESTS_MAX`] are
     /// kept.
@@ -105,7 +105,7 @@ impl Mode {
     }
 }
 
-/// The server as a whole.
+/// The status and statistics of the whole server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServerStatus {
     /// The current role.
@@ -208,7 +208,7 @@ pub struct ObserverStatus {
     pub queued_bytes: u64,
     /// The packet counts since the connection was accepted.
     pub counts: PacketCounts,
-    /// The last transaction that the leader has sent.
+    /// The zxid of the last transaction that the leader has sent.
     pub last_zxid: Zxid,
 }
 
@@ -244,7 +244,7 @@ pub struct LeaderStatus {
     pub synced_followers: u64,
     /// Observers that are up to date.
     pub synced_observers: u64,
-    /// Pending `sync` requests.
+    /// The number of `sync` requests that are not answered yet.
     pub pending_syncs: u64,
 
     /// Time as leader, milliseconds.
@@ -268,7 +268,7 @@ pub struct ConnectionStatus {
     pub peer: SocketAddr,
     /// When the connection was accepted.
     pub accepted: WallTime,
-    /// Whether it uses TLS.
+    /// Whether the connection uses TLS.
     pub is_secure: bool,
     /// Whether the server is reading from this connection. False under back-pressure, and for the connection that asked
     /// for this report.
@@ -297,7 +297,7 @@ impl ConnectionStatus {
 /// Session details of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionSession {
-    /// The session.
+    /// The session's id.
     pub id: SessionId,
     /// The last operation answered; `None` before the first.
     pub last_op: Option<OpCode>,
@@ -306,9 +306,9 @@ pub struct ConnectionSession {
     /// The xid of the last request that was answered. `None` if there is none, or if its xid was negative, as for a
     /// ping.
     pub last_cxid: Option<i32>,
-    /// zxid of the last answer.
+    /// The zxid in the last response.
     pub last_zxid: Zxid,
-    /// When the last answer was given, milliseconds on the server's monotonic clock.
+    /// When the last response was sent, in milliseconds on the server's monotonic clock.
     pub last_response_ms: u64,
     /// Latency of the last request, microseconds.
     pub last_latency_us: u64,
@@ -339,11 +339,11 @@ pub struct MonitorStatus {
     /// The measurements that `srst` has cleared from `figures`, `keyed`, `operations` and `stages`. `None` if `srst`
     /// has never run.
     pub before_reset: Option<Arc<Recorded>>,
-    /// Ephemeral znodes.
+    /// The number of ephemeral znodes.
     pub ephemerals: u64,
     /// Bytes of all paths and data (`DataTree.approximateDataSize`).
     pub approximate_data_bytes: u64,
-    /// Data watches and child watches together.
+    /// The total number of data watches and child watches.
     pub watches: u64,
     /// Sessions known to the whole ensemble.
     pub global_sessions: u64,
@@ -401,7 +401,7 @@ impl ResponseBytes {
         });
     }
 
-    /// Merges the values of two threads. `last` may come from either.
+    /// Merges the response sizes that two threads recorded. The `last` field of the result may come from either thread.
     #[must_use]
     pub fn merge(one: Option<Self>, other: Option<Self>) -> Option<Self> {
         match (one, other) {
@@ -422,7 +422,7 @@ pub struct EnvironmentStatus {
     pub os_name: Option<String>,
     /// The CPU architecture as Java names it, such as `amd64` or `aarch64`.
     pub os_arch: Option<String>,
-    /// The kernel's release.
+    /// The kernel version, as `uname -r` prints it.
     pub os_version: Option<String>,
     /// The server's user.
     pub user_name: Option<String>,

@@ -174,7 +174,7 @@ pub(super) struct InspectArgs {
     #[arg(value_name = "FOLDER | FILE", default_value = "data")]
     pub(super) path: PathBuf,
 
-    /// One JSON object per line.
+    /// Print one JSON object per line.
     #[arg(long)]
     pub(super) json: bool,
 }
@@ -286,7 +286,8 @@ pub(super) struct ImportArgs {
     #[arg(long, value_name = "ZXID", value_parser = parse_zxid)]
     pub(super) cut_at: Option<Zxid>,
 
-    /// The folder to use if both version-2 and zoo-1 have changed. The other folder is kept.
+    /// The folder to use if both version-2 (Apache's data) and zoo-1 (this server's data) have changed. The other
+    /// folder is not deleted.
     #[arg(long = "use", value_name = "FOLDER")]
     pub(super) preferred: Option<Preferred>,
 }

@@ -164,7 +164,8 @@ fn txn_json(txn: &Txn<'_>, data: Data) -> Value {
     }
 }
 
-/// Adds the data length (null for null data), and the data itself if requested.
+/// Adds the field `data_len` to the JSON object `value`. It is null if `bytes` is `None`. With `Data::Whole`, also adds
+/// the bytes in Base64 as the field `data`.
 pub(super) fn put_data(value: &mut Value, bytes: Option<&[u8]>, data: Data) {
     value["data_len"] = json!(bytes.map(<[u8]>::len));
     if data == Data::Whole {

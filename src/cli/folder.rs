@@ -43,7 +43,7 @@ impl LogFile {
 pub(super) enum SnapshotFile {
     /// In this server's format.
     Own(Zxid),
-    /// In Apache's format.
+    /// A snapshot in Apache's format, with its zxid and file name.
     Apache(Zxid, String),
 }
 
@@ -91,7 +91,7 @@ impl Target {
         Ok(Self { folder: inner.unwrap_or_else(|| path.to_owned()), file: None })
     }
 
-    /// The files of the log to look at, oldest first.
+    /// The log files to inspect, oldest first.
     pub(super) fn logs(&self, disk: &mut dyn Disk) -> Result<Vec<LogFile>, String> {
         let own = dump::segments(disk).map_err(|error| error.to_string())?;
         let mut all: Vec<_> = own.into_iter().map(LogFile::Own).collect();

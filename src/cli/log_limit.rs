@@ -133,9 +133,9 @@ impl LogLimit {
         false
     }
 
-    /// Ends the rate limit's period, and returns a summary for each call site whose lines were suppressed. It also
-    /// decrements the counts of logged lines. Each call site may then log one more line about each address or server
-    /// id.
+    /// Ends the rate limit's period, and returns a summary for each call site whose lines were suppressed. A call site
+    /// has a count of logged lines for each address or server id. This function decrements each count, which allows one
+    /// more line.
     fn end_period(&self) -> Vec<Summary> {
         let mut summaries = Vec::new();
         self.lock().retain(|_, place| {

@@ -68,7 +68,7 @@ static LIMIT: OnceLock<LogLimit> = OnceLock::new();
 /// Whether all output of a server is JSON (`--log-format json`).
 static IS_JSON: AtomicBool = AtomicBool::new(false);
 
-/// Whether all output of a server is JSON, one object a line.
+/// Whether all output of the server is JSON, with one object per line.
 pub(super) fn is_json() -> bool {
     IS_JSON.load(Ordering::Relaxed)
 }

@@ -150,7 +150,8 @@ fn finish_restore(config: &Config, options: &Options) -> Result<Option<Outcome>,
     Ok(outcome)
 }
 
-/// Starts a new server with the restored data. Also returns the result for the admin command.
+/// Starts a new server with the restored data. Also returns the outcome of the restore, for the response to the admin
+/// command.
 fn restart(
     config: &mut Config,
     args: &RunArgs,
@@ -252,7 +253,8 @@ fn serve(started: Started, args: &RunArgs, signaled: &OnceLock<Arc<Supervisor>>)
     supervisor.supervise(&server);
     signaled.get_or_init(|| supervisor.clone());
     if let Some(http) = &http {
-        // Call `attach` last: the server then reports that it is ready, so signals and `restore` must already work.
+        // Call `attach` last, because it makes the server report that it is ready. Signals and `restore` must work by
+        // then.
         http.restore_through(supervisor.clone());
         http.attach(server.inspector());
     }

@@ -29,8 +29,8 @@ struct State {
     /// The function that stops the most recently started server. It is replaced when a restore starts a new server.
     stop: Option<Box<dyn Fn() + Send>>,
     is_shutting_down: bool,
-    /// The channel for the result of a pending restore. It is set when the restore has staged its snapshot file, and
-    /// taken when the server has stopped.
+    /// The channel for the result of a restore in progress. The field is set once the restore has prepared its snapshot
+    /// file, and cleared once the server has stopped.
     restore: Option<Sender<RestoreResult>>,
 }
 

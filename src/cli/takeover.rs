@@ -329,7 +329,8 @@ pub(super) fn finish_setting_aside(config: &Config) -> Result<(), Failure> {
     let folder = config::folder(&config.storage.data_dir);
     let Ok(name) = fs::read_to_string(folder.join(SET_ASIDE)) else { return Ok(()) };
     let name = if name.is_empty() { format!("{FOLDER}.until-now") } else { name };
-    // Rename the folder in `dataDir` last: it holds the `SET_ASIDE` marker, which is needed until both are renamed.
+    // Rename the folder in `dataDir` last. It holds the `SET_ASIDE` marker, which is needed until both folders are
+    // renamed.
     let mut parents = vec![&config.storage.data_log_dir, &config.storage.data_dir];
     parents.dedup();
     for parent in parents {
@@ -340,8 +341,8 @@ pub(super) fn finish_setting_aside(config: &Config) -> Result<(), Failure> {
         if is_there {
             let renamed = fs::rename(&source, &target).and_then(|()| File::open(parent)?.sync_all());
             renamed.map_err(|error| folder_failed("renaming the folder", &source, &error))?;
-            // Remove the marker. Otherwise, if the operator moves this folder back, the next start would rename it
-            // again.
+            // Remove the `SET_ASIDE` marker file. Otherwise, if the operator moves this folder back, the next start
+            // would rename the folder again.
             let _ = fs::remove_file(target.join(SET_ASIDE));
             tracing::info!(target: "import", folder = %target.display(), "renamed outdated data folder");
         }
@@ -385,8 +386,8 @@ pub(super) fn import(args: &ImportArgs) -> ExitCode {
     })
 }
 
-/// Runs a command that may create files in `zoo-1`. Afterwards, even if the command has failed, files that were created
-/// as root get the owner of the enclosing folder.
+/// Runs a command that may create files in this server's data folders (`zoo-1`). Afterwards, files that were created as
+/// root are given to the owner of the enclosing folder. This happens even if the command has failed.
 fn with_folders(
     args: &ConfigArgs,
     command: impl FnOnce(&Config, &Options) -> Result<ExitCode, Failure>,
@@ -447,8 +448,8 @@ fn no_own_data(config: &Config) -> Failure {
     Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.display()), Some("check dataDir and dataLogDir"))
 }
 
-/// Gives files that root created in `zoo-1` to the owner of the enclosing folder, so that the server's user can open
-/// them.
+/// Changes the ownership of files that root created in `zoo-1`, so that the server's user can open them. The new owner
+/// is the owner of the enclosing folder.
 fn give_to_owners(config: &Config) {
     for parent in [&config.storage.data_dir, &config.storage.data_log_dir] {
         let folder = config::folder(parent);
@@ -489,7 +490,8 @@ fn export_now(config: &Config, options: &Options) -> Result<ExitCode, Failure> {
     if !config::folder(&config.storage.data_dir).exists() {
         return Err(no_own_data(config));
     }
-    // Check that the log exists. Otherwise an unmounted `dataLogDir` would be exported as an empty log.
+    // Finish any interrupted renaming of the data folders, then check that the log exists. Without that check, an
+    // unmounted `dataLogDir` would be exported as an empty log.
     finish_setting_aside(config)?;
     config::check_log(&config.storage.data_dir, &config.storage.data_log_dir, false)?;
     let judged = takeover::judge(options, &apache_folders(config), false).map_err(|error| failed(error, config))?;

@@ -1,4 +1,4 @@
-//! Creating a client.
+//! A builder that sets a client's options and creates the client.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -120,7 +120,8 @@ impl Builder {
     /// Opens a session, and blocks until the server has accepted the session and all of the client's credentials.
     ///
     /// # Errors
-    /// If the connect string is invalid, no server opens a session in time, or the server rejects an identity.
+    /// Fails if the connect string is invalid, no server opens a session in time, or the server rejects the
+    /// credentials.
     pub fn connect(mut self) -> Result<Client, Error> {
         let (timeout, identities) = (self.connect_timeout, mem::take(&mut self.identities));
         let client = self.connect_in_background()?;

@@ -63,7 +63,7 @@ impl ConnectString {
         }
     }
 
-    /// Strips the chroot.
+    /// Converts a server path to the path that the caller sees, by removing the chroot prefix.
     pub(super) fn client_path<'a>(&self, path: &'a str) -> &'a str {
         match path.strip_prefix(&self.chroot) {
             Some("") => "/",

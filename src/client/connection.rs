@@ -149,7 +149,7 @@ impl Connection<'_> {
 
     /// Handles a lost connection. The session may still be valid.
     fn enter_disconnected(&self) {
-        // The shutdown also releases a caller that is blocked in a write.
+        // Shutting the socket down also wakes any caller that is blocked in a write.
         let _ = self.stream.socket().shutdown(Shutdown::Both);
         let mut writer = self.shared.writer();
         *writer = None;
@@ -267,8 +267,9 @@ fn handle_response(shared: &Shared, header: &ReplyHeader, body: &[u8]) -> io::Re
 /// The first frames on a new connection: identities, watches, then queued requests.
 fn take_first_frames(state: &mut State) -> Vec<u8> {
     let mut out = Vec::new();
-    // Auth responses are assigned to waiting callers in order. Identities from earlier connections are sent first, and
-    // no caller waits for them. So queue a `None` for each.
+    // Auth responses are assigned to waiting callers in order. The identities from earlier connections are sent first,
+    // but no caller waits for their responses. Queue a `None` for each, so that the later responses reach the right
+    // callers.
     for _ in state.pending_auths.len()..state.identities.len() {
         state.pending_auths.push_front(None);
     }

@@ -32,7 +32,7 @@ pub struct WatchEvent {
 pub enum ConnectionState {
     /// The client is trying to connect to a server.
     Connecting,
-    /// Connected to a server with a quorum.
+    /// Connected to a server that is standalone or part of a quorum.
     Connected,
     /// Connected to a server without a quorum.
     ConnectedReadOnly,
@@ -45,7 +45,7 @@ pub enum ConnectionState {
 }
 
 impl ConnectionState {
-    /// Whether requests may be made, now or after the next connection.
+    /// Whether the client still accepts requests: it is either connected or trying to connect.
     pub const fn is_alive(self) -> bool {
         matches!(self, Self::Connecting | Self::Connected | Self::ConnectedReadOnly)
     }

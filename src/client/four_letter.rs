@@ -7,7 +7,7 @@ use super::stream::Stream;
 use crate::quorum::HostPort;
 use crate::tls::Connector;
 
-/// Longer output is truncated.
+/// The limit on a command's output, in bytes. Longer output is truncated.
 const OUTPUT_LEN_MAX: u64 = 1 << 20;
 
 /// Runs a command such as `mntr` or `srvr` on one server, and returns up to 1 MiB of its output. Connecting and each

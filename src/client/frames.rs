@@ -52,7 +52,7 @@ pub(super) struct FrameReader {
     buffer: Vec<u8>,
     /// Where the first unread frame starts.
     start: usize,
-    /// The end of the received bytes.
+    /// The offset in `buffer` at which the received bytes end.
     end: usize,
 }
 

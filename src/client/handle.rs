@@ -96,8 +96,9 @@ impl Client {
         self.submit_auth(identity).and_then(Ticket::wait).map(drop).map_err(|kind| Error::new("add_auth", None, kind))
     }
 
-    /// Closes the session, which deletes its ephemeral znodes. Waits up to 5 seconds for the server's confirmation.
-    /// Without a connection, the session is left to time out. Later calls fail with `SESSION_EXPIRED`.
+    /// Closes the session, which deletes its ephemeral znodes. Waits up to 5 seconds for the server's confirmation. If
+    /// the client is not connected, the session is left to time out. After this call, all requests fail with
+    /// `SESSION_EXPIRED`.
     pub fn close(&self) {
         let state = self.state();
         if state.is_connected()

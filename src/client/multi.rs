@@ -105,7 +105,7 @@ pub enum MultiOutcome {
     Data(Vec<u8>, Stat),
     /// The names of the znode's children.
     Children(Vec<String>),
-    /// The read failed. A failed write is returned as an [`Error`] instead.
+    /// One read of a `multi_read` failed. A failed write has no outcome: the whole `multi` returns an [`Error`].
     Failed(ErrorCode),
 }
 

@@ -292,7 +292,7 @@ impl Client {
     }
 }
 
-/// Turns the error `code` into `None`.
+/// Returns `Ok(None)` if `result` failed with the error `code`. Other errors are passed on.
 fn none_if<T>(code: ErrorCode, result: Result<T, ErrorKind>) -> Result<Option<T>, ErrorKind> {
     match result {
         Err(kind) if kind == code.into() => Ok(None),

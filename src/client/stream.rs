@@ -21,7 +21,7 @@ const READ_LEN: usize = 32 << 10;
 pub(super) struct Stream {
     socket: Arc<TcpStream>,
     tls: Option<Arc<Mutex<Session>>>,
-    /// Decrypted bytes that have not been read yet.
+    /// `opened` holds decrypted bytes. `read` is the number of them that the caller has already read.
     opened: Vec<u8>,
     read: usize,
 }
@@ -67,7 +67,7 @@ impl Stream {
         }
     }
 
-    /// Sends the TLS alert, best effort, so that the server learns the reason.
+    /// Sends the pending TLS alert, so that the server learns why the handshake failed. Ignores write errors.
     fn send_alert(&mut self, session: &mut Session) {
         let mut alert = Vec::new();
         session.unsent(&mut alert);

@@ -21,7 +21,7 @@ const SET_WATCHES_LEN_MAX: usize = 128 << 10;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(i32)]
 pub enum AddWatchMode {
-    /// One znode and its list of children.
+    /// Watches one znode and its list of children.
     Persistent = 0,
     /// A znode and all its descendants.
     PersistentRecursive = 1,
@@ -33,11 +33,11 @@ pub enum AddWatchMode {
 pub enum WatcherType {
     /// Set by `children_and_watch`.
     Children = 1,
-    /// Watches of every type.
+    /// Set by `get_and_watch` or `exists_and_watch`.
     Data = 2,
     /// Watches of every type.
     Any = 3,
-    /// Set by `watch`, for one znode.
+    /// A persistent watch on one znode. `Client::watch` sets it.
     Persistent = 4,
     /// A persistent watch on a znode and its descendants. `Client::watch` sets it.
     PersistentRecursive = 5,

@@ -109,8 +109,8 @@ fn enforced_schemes(settings: &mut Settings, security: &SecurityConfig) -> Resul
     Ok(names)
 }
 
-/// Adds a notice if SASL is required but no client can log in. The server still starts and rejects all clients, as
-/// Apache's does.
+/// Adds a notice if SASL is required but no client can log in. Like an Apache server, this server still starts, and
+/// then rejects all clients.
 fn notice_lockout(settings: &mut Settings, security: &SecurityConfig, setting: &Setting) {
     if security.sasl_users.is_none() {
         let text = "every client will be rejected: SASL is required, but java.security.auth.login.config does not name a file with \

@@ -30,7 +30,7 @@ pub struct AuditConfig {
 }
 
 impl AuditConfig {
-    /// Returns `None` without `audit.enable=true`.
+    /// Returns `None` unless `audit.enable=true` is set.
     pub(super) fn read(settings: &mut Settings) -> Result<Option<Self>, ConfigError> {
         let config = Self {
             destination: destination(settings)?,

@@ -12,9 +12,10 @@ pub struct ClientConfig {
     /// The address for plaintext clients. It comes from `clientPort` and `clientPortAddress`, or from this server's own
     /// `server.N` line. `None` if only the TLS port is configured.
     pub listen: Option<Listen>,
-    /// `clientPortListenBacklog`. With `None`, the server uses its own default (Java's default is 50).
+    /// The listen backlog of the client port (`clientPortListenBacklog`). With `None`, the server uses its own default
+    /// instead of Java's default of 50.
     pub listen_backlog: Option<u32>,
-    /// `maxClientCnxns`: connections from one address; `None` is no limit.
+    /// `maxClientCnxns`: the maximum number of connections from one address. `None` means no limit.
     pub cnxns_per_address_max: Option<u32>,
     /// `maxCnxns`: total connections; `None` is no limit.
     pub cnxns_max: Option<u32>,

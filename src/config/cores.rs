@@ -76,7 +76,7 @@ pub struct Cores {
     pub spin_us: u32,
 }
 
-/// The values of the `zoo.*` keys; `None` if not set.
+/// The values of the `zoo.*` keys that concern threads and cores. A field is `None` if its key is not set.
 #[derive(Clone, Debug, Default)]
 struct CoreSettings {
     shards: Option<usize>,
@@ -153,7 +153,8 @@ impl Cores {
             let other = if log == *first { *second } else { *first };
             return Ok(Self { shards: vec![other], replica: other, log, spin_us: settings.spin_us.unwrap_or(0) });
         }
-        // If replica and log get separate cores, the log gets the disk's interrupt core, as it waits for the disk.
+        // If the replica and the log thread get separate cores, put the log thread on the core that the disk
+        // interrupts, because that thread waits for disk I/O.
         let (replicas, logs) = match disk {
             _ if shared => (preferred[0], preferred[0]),
             Some(_) => (preferred[1], preferred[0]),

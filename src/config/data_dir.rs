@@ -155,8 +155,8 @@ pub fn check_log(data_dir: &Path, data_log_dir: &Path, is_marked: bool) -> Resul
     if has_segment(data_log_dir) || has_segment(data_dir) {
         return Ok(false);
     }
-    // A crash while a leader's snapshot replaces an empty log can leave no segment, although nothing is lost. In that
-    // case the log folder still has other files, which distinguishes it from an unmounted folder.
+    // If the server crashes while it replaces an empty log with a leader's snapshot, no segment may remain, although
+    // nothing is lost. The log folder then still has other files, unlike a folder that is not mounted.
     let is_replaced = names(data_dir).iter().any(|name| installed_zxid(name).is_some());
     if is_replaced && !names(data_log_dir).is_empty() {
         return Ok(false);

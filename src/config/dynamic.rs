@@ -81,7 +81,8 @@ const NAME_DEFAULT: &str = "zoo.cfg";
 pub(super) struct DynamicFiles {
     /// The path of zoo.cfg, or `None` if reconfigurations must not change that file.
     static_file: Option<PathBuf>,
-    /// The base path for the dynamic files in `dataDir`, for example `<dataDir>/zoo.cfg`.
+    /// The path from which the names of the dynamic files in `dataDir` are derived by adding a suffix. An example is
+    /// `<dataDir>/zoo.cfg`.
     in_data_dir: PathBuf,
     /// The `server.N` lines of zoo.cfg, formatted as comments. They are appended to each dynamic file in `dataDir`, so
     /// that `is_foreign` can recognize a volume that was copied from another machine.
@@ -117,7 +118,7 @@ pub(super) fn next_file(static_file: &Path) -> PathBuf {
     beside(static_file, ".dynamic.next")
 }
 
-/// The dynamic files beside `static_file`, by version.
+/// Lists the dynamic configuration files in the folder of `static_file`, each with the version from its file name.
 pub(super) fn versions(static_file: &Path) -> Vec<(i64, PathBuf)> {
     let prefix = beside(Path::new(static_file.file_name().unwrap_or_default()), ".dynamic.");
     let entries = fs::read_dir(folder_of(static_file)).into_iter().flatten().flatten();

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The files, in the order in which `zkEnv.sh` reads them.
+/// The scripts that set environment variables, in the order in which `zkEnv.sh` reads them.
 pub(super) const NAMES: [&str; 2] = ["zookeeper-env.sh", "java.env"];
 
 /// Placeholder for the output of a command substitution, which is not run. It is unambiguous, because a shell variable
@@ -21,7 +21,8 @@ pub type Variables = BTreeMap<String, String>;
 /// The parts of a script that could not be evaluated.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Problems {
-    /// Numbers (from 1) of lines that are not plain assignments. For an `if` or a loop, only the first line is listed.
+    /// The 1-based numbers of the lines that are not plain assignments. For an `if` or a loop, only the first line is
+    /// listed.
     pub(super) lines: Vec<usize>,
     /// Variables that the script uses although they are not set.
     pub(super) unset: BTreeSet<String>,
@@ -216,7 +217,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Expands `NAME`, `{NAME}` or `{NAME:-default}` after a dollar sign.
+    /// Expands the variable reference that follows a dollar sign. It has the form `NAME`, `{NAME}` or
+    /// `{NAME:-default}`.
     fn variable(&mut self, variables: &Variables, word: &mut Word) {
         let inner = self.rest.strip_prefix('{').and_then(|rest| rest.split_once('}')).map(|(inner, _)| inner);
         let (len, name, default) = match inner {

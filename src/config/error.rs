@@ -42,7 +42,7 @@ impl fmt::Display for Location {
 pub enum ErrorKind {
     /// A file cannot be read.
     Unreadable,
-    /// A file is not in Properties syntax.
+    /// A file is not a valid Java properties file.
     Syntax,
     /// A required key is missing.
     Missing,

@@ -53,7 +53,7 @@ pub struct HttpConfig {
     pub disclosure: Disclosure,
 }
 
-/// The admin port.
+/// The settings of the admin port.
 #[derive(Clone, Debug)]
 pub struct AdminConfig {
     /// `admin.serverAddress` and `admin.serverPort`.

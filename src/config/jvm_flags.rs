@@ -13,7 +13,7 @@ use super::env_file::{self, Variables};
 use super::error::{ConfigError, ErrorKind, Location};
 use super::notices::{Notice, NoticeKind};
 
-/// The variables of the environment, in the order in which `zkServer.sh` joins them.
+/// The environment variables that hold JVM flags, in the order in which `zkServer.sh` joins them.
 const VARIABLES: [&str; 2] = ["SERVER_JVMFLAGS", "JVMFLAGS"];
 
 /// The recognized Java system properties whose names do not begin with `zookeeper.`.
@@ -64,8 +64,8 @@ const FILE_ONLY: &[&str] = &[
     "version",
 ];
 
-/// Keys that can make the server reject unauthenticated clients. Each key is paired with the value that admits such
-/// clients.
+/// Keys that can make the server reject unauthenticated clients. Each key is paired with the value that turns this
+/// protection off.
 const PROTECTIONS: &[(&str, &str)] =
     &[("sessionRequireClientSASLAuth", "false"), ("enforce.auth.enabled", "false"), ("allowSaslFailedClients", "true")];
 
@@ -132,9 +132,9 @@ impl Flags {
         settings(&self.all).map(|(flag, key, value)| (key, value, self.place(flag)))
     }
 
-    /// Fails if only a shell could tell whether a script turns on one of the `PROTECTIONS`. For example, the flag may
-    /// be inside an `if`. The server could miss such a flag and run unprotected. The check skips a key that already has
-    /// a value from any source, as reported by `is_set`.
+    /// Fails if a script contains a flag that turns on one of the `PROTECTIONS`, but only a shell could tell whether
+    /// the flag applies. For example, it may be inside an `if`. The server could miss such a flag and run unprotected.
+    /// Keys for which `is_set` returns true already have a value, and are not checked.
     pub(super) fn check_protections(&self, is_set: impl Fn(&str) -> bool) -> Result<(), ConfigError> {
         for (key, off) in PROTECTIONS.iter().filter(|(key, _)| !is_set(key)) {
             let flag = format!("-Dzookeeper.{key}=");

@@ -18,7 +18,7 @@ pub struct Host {
 }
 
 impl Host {
-    /// Returns the socket address, including the zone.
+    /// Returns the socket address of `port` on this host. An IPv6 address keeps its zone (scope id).
     pub fn with_port(self, port: u16) -> SocketAddr {
         match self.ip {
             IpAddr::V4(ip) => SocketAddr::from((ip, port)),

@@ -82,7 +82,7 @@ impl MemberLines {
         Ok(read)
     }
 
-    /// Whether a file in `dataDir` came with a volume that was copied from another machine.
+    /// Whether this dynamic configuration file in `dataDir` came with a volume that was copied from another machine.
     fn is_foreign(&self, file: &Path, my_id: Option<i64>) -> bool {
         let (Some(now), Some(my_id)) = (&self.in_zoo_cfg, my_id) else { return false };
         dynamic::is_foreign(file, ServerId(my_id), now)
@@ -220,9 +220,9 @@ fn saved_in_data_dir(
 
 /// Returns the newest proposed configuration, if it is newer than the committed one.
 ///
-/// Before ZOOKEEPER-3829, Apache's servers wrote a proposed configuration at the start of an epoch and left its file
-/// behind, regardless of `reconfigEnabled`. Such a leftover changes no members, because it does not come from a
-/// reconfiguration. It is recognized by its version, which is a zxid with counter 0. This function ignores the leftover
+/// Before ZOOKEEPER-3829, Apache's servers wrote a proposed configuration at the start of an epoch, even without
+/// `reconfigEnabled`, and left its file behind. Such a leftover file does not come from a reconfiguration, so it
+/// changes no members. It is recognized by its version, which is a zxid with counter 0. This function ignores the file
 /// if the committed configuration has no version.
 fn proposed<'a>(
     committed: &[MemberLine],

@@ -11,14 +11,14 @@
 
 use thiserror::Error;
 
-/// One `key=value` of a file.
+/// One `key=value` entry of a properties file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The key, unescaped.
     pub key: String,
     /// The value, unescaped, including trailing whitespace.
     pub value: String,
-    /// The natural line on which the entry begins, counted from 1.
+    /// The number of the physical line on which the entry begins, counted from 1.
     pub line: usize,
     /// The number of the physical line on which the entry ends.
     pub last_line: usize,
@@ -83,8 +83,8 @@ impl<'a> LogicalLines<'a> {
             }
             text.extend_from_slice(&natural[..natural.len() - 1]);
             if self.position == self.bytes.len() {
-                // If the last line holds only a backslash, Java yields an empty entry. It yields none if that line ends
-                // in `\r\n`.
+                // If the last line holds only a backslash, Java produces an empty entry, unless that line ends in
+                // `\r\n`.
                 return (!text.is_empty() || !self.bytes.ends_with(b"\r\n")).then_some((text, begin));
             }
         }

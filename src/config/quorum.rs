@@ -24,7 +24,8 @@ pub struct QuorumConfig {
     pub standalone_enabled: bool,
     /// The files in which a reconfiguration saves the membership.
     pub config_files: ConfigFiles,
-    /// The members that zoo.cfg lists. They are kept here even if the server uses a newer configuration.
+    /// The members that zoo.cfg lists, even if the server uses a newer configuration. They are needed to detect a
+    /// dynamic file that was copied from another machine.
     pub in_zoo_cfg: Option<Membership>,
     /// This server's id.
     pub my_id: i64,
@@ -58,10 +59,10 @@ impl QuorumConfig {
     }
 }
 
-/// Timeouts and switches of election and replication. All have defaults.
+/// Timeouts and other settings for election and replication. All have defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumTuning {
-    /// `electionPortBindRetry`: attempts to open the election port; 0 is no limit.
+    /// `electionPortBindRetry`: the maximum number of attempts to open the election port. 0 means no limit.
     pub bind_tries_max: u32,
     /// `cnxTimeout`, milliseconds: how long it may take to connect to an election port.
     pub connect_timeout_ms: u32,
@@ -133,7 +134,8 @@ const ENSEMBLE_KEYS: &[&str] = &[
     "zoo.quorum.acceptUnknown",
 ];
 
-/// The values of the ensemble keys. As in Apache's server, a malformed one is an error even on a standalone server.
+/// The values of the ensemble's configuration keys. As in Apache ZooKeeper, a malformed value is an error even on a
+/// standalone server.
 struct QuorumKeys {
     standalone_enabled: bool,
     stated_role: PeerType,

@@ -47,9 +47,9 @@ pub struct SecurityConfig {
 /// TLS for clients.
 #[derive(Clone, Debug)]
 pub struct TlsConfig {
-    /// `secureClientPort` and `secureClientPortAddress`.
+    /// The address and port for TLS clients (`secureClientPort` and `secureClientPortAddress`).
     pub listen: Option<Listen>,
-    /// The TLS handshake settings: the server's key, the trusted certificates and the allowed protocol versions.
+    /// `client.portUnification`: whether `clientPort` accepts both TLS and plaintext.
     pub port_unification: bool,
     /// The server's TLS configuration: its keys, the trusted certificates and the allowed protocol versions.
     pub acceptor: Acceptor,
@@ -256,7 +256,8 @@ impl StoreSettings {
         })
     }
 
-    /// The password file takes precedence over the inline value (`X509Util.getPasswordFromConfigPropertyOrFile`).
+    /// Returns the store's password. A password file takes precedence over a password given directly in the
+    /// configuration (`X509Util.getPasswordFromConfigPropertyOrFile`).
     pub(super) fn password(&self) -> Result<Secret, ConfigError> {
         let Some(path) = &self.password_path else {
             return Ok(Secret(self.password.as_ref().map(|setting| setting.value.clone()).unwrap_or_default()));

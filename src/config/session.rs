@@ -14,8 +14,8 @@ pub struct SessionConfig {
     pub timeout_max_ms: u32,
     /// `readonlymode.enabled`. Setting it also allows the four-letter command `isro`.
     pub read_only_mode: bool,
-    /// Whether session passwords may be derived from a secret key, so that no client can compute them. False with
-    /// `zoo.sessionPasswords=apache`, which derives them from the session id alone.
+    /// Whether session passwords may be derived from a secret key, so that no client can compute them. The setting
+    /// `zoo.sessionPasswords=apache` turns this off, and passwords then depend only on the session id.
     pub secret_passwords: bool,
 }
 

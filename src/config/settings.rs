@@ -107,7 +107,7 @@ impl Settings {
         }
     }
 
-    /// Parses an `i32` leniently, like Java's `Integer.getInteger`.
+    /// Parses an `i32` like Java's `Integer.getInteger`. Falls back to `default` if the value is missing or invalid.
     pub(super) fn lenient_int(&mut self, key: &'static str, default: i32) -> i32 {
         let number = self.lenient(key, i64::from(default), i64::from(i32::MIN), i64::from(i32::MAX));
         i32::try_from(number).expect("within the range just asked for")

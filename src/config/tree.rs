@@ -6,13 +6,13 @@ use super::settings::Settings;
 /// Features of the data tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TreeConfig {
-    /// `extendedTypesEnabled`: TTL nodes.
+    /// `extendedTypesEnabled`: whether TTL nodes are enabled.
     pub extended_types: bool,
     /// `emulate353TTLNodes`: whether the `ephemeralOwner` of a TTL node is decoded in the format of ZooKeeper 3.5.3.
     pub emulate_353: bool,
     /// `reconfigEnabled`: whether clients may change the ensemble's membership with `reconfig`.
     pub reconfig_enabled: bool,
-    /// `enforceQuota`: hard quotas refuse writes.
+    /// `enforceQuota`: whether writes that exceed a hard quota are rejected.
     pub enforce_quota: bool,
     /// `digest.enabled`: whether the server maintains the tree's digest, which the `hash` command shows.
     pub digest_enabled: bool,
@@ -22,7 +22,8 @@ pub struct TreeConfig {
     pub container_check_interval_ms: u32,
     /// `znode.container.maxPerMinute`: maximum number of container and TTL nodes removed per minute.
     pub container_removals_per_minute: u32,
-    /// `znode.container.maxNeverUsedIntervalMs`, milliseconds; `None`: a container that never had a child stays.
+    /// How long a container may wait for its first child before it is removed, in milliseconds
+    /// (`znode.container.maxNeverUsedIntervalMs`). `None` means no limit.
     pub container_never_used_ms: Option<u64>,
 }
 

@@ -63,7 +63,8 @@ pub struct Options {
     pub membership: Arc<Membership>,
     /// The role (`peerType`) that this server takes if the configuration does not list it.
     pub peer_type: PeerType,
-    /// How long a candidate with a quorum waits for a better one, in milliseconds (`finalizeWait`).
+    /// How long to wait for a better candidate after the current candidate has reached a quorum, in milliseconds
+    /// (`finalizeWait`).
     pub finalize_wait_ms: u64,
     /// Initial delay before a vote is resent, in milliseconds (`zookeeper.fastleader.minNotificationInterval`).
     pub notification_interval_min_ms: u64,
@@ -72,7 +73,7 @@ pub struct Options {
     pub notification_interval_max_ms: u64,
     /// Whether to adopt a newer configuration from a notification (`reconfigEnabled`, ZOOKEEPER-3829).
     pub reconfig_enabled: bool,
-    /// Skip `finalizeWait` if no reachable voter could still propose a better candidate.
+    /// Whether to skip `finalizeWait` if no reachable voter could still propose a better candidate.
     pub decide_early: bool,
 }
 
@@ -103,8 +104,8 @@ pub struct Outcome {
     pub vote: Vote,
     /// The servers whose votes formed the quorum.
     pub supporters: BTreeSet<ServerId>,
-    /// The leader's epoch, as reported in the votes of other servers. It is set if a quorum of other servers already
-    /// has this leader when this server joins. Otherwise it is 0.
+    /// The leader's epoch, as reported in the votes of other servers. It is set only if this server joins an existing
+    /// leader that a quorum of other servers has already accepted. Otherwise it is 0.
     pub reported_epoch: Epoch,
 }
 
@@ -132,19 +133,20 @@ pub enum ElectionAction {
 #[derive(Debug)]
 pub struct Election {
     options: Options,
-    /// The committed configuration and its text.
+    /// The committed configuration (`membership`) and its text form (`text`).
     membership: Arc<Membership>,
     text: String,
     /// A newer configuration that is proposed but not committed. While it is set, a candidate needs a quorum in both
     /// this configuration and the committed one.
     last_seen: Option<Arc<Membership>>,
-    /// The voters of both the committed and the proposed configuration (Apache's `getCurrentAndNextConfigVoters`).
+    /// All servers that are voters in the committed or the proposed configuration (Apache's
+    /// `getCurrentAndNextConfigVoters`).
     voters: BTreeSet<ServerId>,
     /// This server's election state. `None` before the first election starts, and while this server sits out elections.
     state: Option<ServerState>,
     /// The current election round (Apache's logical clock).
     round: i64,
-    /// What this server would vote if it were alone.
+    /// This server's vote for itself, with its last logged zxid and its current epoch.
     own: Vote,
     /// Whether this server's history may lack writes that it has acknowledged.
     is_unproven: bool,
@@ -156,23 +158,24 @@ pub struct Election {
     /// `listening`). This server never votes for a worse candidate.
     pledge: Option<Vote>,
     proposal: Vote,
-    /// The winning vote. The server sends it while it is not looking.
+    /// The vote that won the last election. The server sends it to its peers while it is leading or following.
     current: Option<Vote>,
     votes: BTreeMap<ServerId, Vote>,
     established: BTreeMap<ServerId, Vote>,
-    /// When the proposal becomes final. Set while the proposal has a quorum.
+    /// The time at which this server's proposed vote (`proposal`) becomes final. Set only while a quorum supports that
+    /// vote.
     final_at: Option<Instant>,
-    /// Whether no reachable voter could propose a better candidate. If so, the proposal becomes final without
-    /// `finalizeWait`, as soon as all received messages are handled.
+    /// Whether the election can end early, because no reachable voter could propose a better candidate. If so, the
+    /// proposal becomes final as soon as all received messages are handled, without waiting for `finalizeWait`.
     is_early: bool,
     resend_at: Instant,
     interval_ms: u64,
     /// The peers that voted for a worse candidate and were therefore sent this server's proposal again. Each peer gets
     /// only one such reminder. Otherwise two servers with different configurations would remind each other forever.
     reminded: BTreeSet<ServerId>,
-    /// Maps each peer in an older round to that round, once this server has sent it the proposal. A peer gets the
-    /// proposal only once per round. Without this limit, two servers could answer each other forever. That is because a
-    /// peer that does not know this server as a voter replies to every vote, but never leaves its old round.
+    /// The peers in an older round that have already been sent this server's proposal, each with the round that it was
+    /// in. A peer gets the proposal only once per round. Otherwise two servers could answer each other forever: a peer
+    /// that does not know this server as a voter replies to every vote, but never leaves its old round.
     told: BTreeMap<ServerId, i64>,
     /// Servers that the connection manager reported as unreachable.
     unreachable: BTreeSet<ServerId>,
@@ -305,8 +308,9 @@ impl Election {
         }
     }
 
-    /// Records that the leader is established in `epoch`. The leader and its followers then all report the same epoch,
-    /// so a server that joins later sees their quorum (`QuorumPeer.updateElectionVote`, ZOOKEEPER-1732).
+    /// Records that the leader is established in `epoch`. From now on, the leader and its followers all report this
+    /// epoch. A server that joins later needs these equal epochs to recognize their quorum
+    /// (`QuorumPeer.updateElectionVote`, ZOOKEEPER-1732).
     pub fn established(&mut self, epoch: Epoch) {
         if let Some(current) = &mut self.current {
             current.peer_epoch = i64::from(epoch.0);
@@ -323,8 +327,8 @@ impl Election {
         }
     }
 
-    /// Call this after handling all received messages. Decides the election if `finalizeWait` can be skipped, and
-    /// returns whether it did.
+    /// Call this after handling all received messages. If no reachable voter could propose a better candidate, decides
+    /// the election without waiting for `finalizeWait`. Returns whether it decided the election.
     pub fn turn_ended(&mut self) -> bool {
         let is_due = self.is_early && self.final_at.is_some();
         if is_due {
@@ -340,7 +344,7 @@ impl Election {
         (self.state == Some(ServerState::Looking)).then(|| self.final_at.unwrap_or(resend_at))
     }
 
-    /// If the timer has expired, ends the election with the proposed candidate as leader, or else resends the vote.
+    /// Once the timer has expired, either ends the election with the proposed candidate as leader, or resends the vote.
     pub fn tick(&mut self, now: Instant) {
         if self.timer().is_none_or(|at| now < at) {
             return;
@@ -559,10 +563,10 @@ impl Election {
         }
     }
 
-    /// Switches to a later round after a vote without a candidate arrived from that round. The sender is a server that
-    /// a reconfiguration is adding. The sender cannot vote for itself until that reconfiguration is committed, so it
-    /// may need this server's vote to find a candidate. If this server stayed in its own round, each server would wait
-    /// forever for the other to switch.
+    /// Switches to a later round after receiving a vote from that round that names no candidate. Such a vote comes from
+    /// a server that a reconfiguration is adding. The sender cannot vote for itself until that reconfiguration is
+    /// committed, so it may need this server's vote to find a candidate. If this server stayed in its own round, each
+    /// server would wait forever for the other to switch.
     fn join_later_round(&mut self, now: Instant, round: i64) {
         if round > self.round && self.final_at.is_none() {
             self.round = round;
@@ -591,8 +595,8 @@ impl Election {
             self.votes.insert(from, vote);
             self.propose(now, if better { candidate } else { initial });
         } else if vote.election_epoch < self.round {
-            // If we have no candidate, adopt the sender's. An Apache server drops a vote without a candidate, so it
-            // would not learn our round.
+            // The sender is in an older round. If we have no candidate, adopt the sender's. Otherwise an Apache sender
+            // would not learn our round, because it drops a vote without a candidate.
             if self.voters.contains(&self.options.my_id) && !self.voters.contains(&self.proposal.leader) {
                 self.propose(now, self.answer_candidate(vote));
             }
@@ -610,16 +614,16 @@ impl Election {
         }
     }
 
-    /// Whether `candidate` should replace `proposal`. It should if it is the better vote. It also should if it has
-    /// voting weight and `proposal` names no voter.
+    /// Whether `candidate` should replace `proposal`. Normally the better vote wins. But if `proposal` is not a vote
+    /// for a voter, any candidate with voting weight replaces it.
     fn is_improvement(&self, candidate: &Vote, proposal: &Vote) -> bool {
         let has_none = !self.voters.contains(&proposal.leader) && self.membership.weight(candidate.leader) != 0;
         has_none || candidate.is_better_than(proposal, &self.membership)
     }
 
     /// Returns the candidate that this server considers after receiving `vote`. Normally that is the candidate named in
-    /// `vote`. The candidate can be this server itself if it is a voter only in the proposed configuration and has a
-    /// longer history than the named candidate.
+    /// `vote`. This server may name itself instead, if two conditions hold. It is a voter in the proposed configuration
+    /// but not in the committed one, and its history is newer than that candidate's.
     ///
     /// A server that is a voter only in the proposed configuration begins without a candidate, as in Apache's
     /// `getInitId`. But it may have logged the reconfiguration record, while the leader that proposed the record has
@@ -655,7 +659,8 @@ impl Election {
     /// Counts the vote of a server that already has a leader (`receivedFollowingNotification`).
     fn count_established(&mut self, now: Instant, from: ServerId, vote: Vote) {
         if vote.election_epoch == self.round {
-            // Drop the format version, as Apache does, so that the comparison ignores the leader's epoch.
+            // Store the vote with format version 0, as Apache does. `agrees_with` ignores the leader's epoch if only
+            // one of two votes has version 0.
             self.votes.insert(from, Vote { version: 0, ..vote });
             let supporters = self.supporters(&self.votes, &vote);
             if self.is_following(&supporters) && self.leads_itself(&self.votes, &vote) {
@@ -663,8 +668,8 @@ impl Election {
                 return;
             }
         }
-        // `established` collects the votes of all rounds, including this one. They count toward the same quorum
-        // (ZOOKEEPER-1732).
+        // `established` collects votes from this round and from all others. Votes from different rounds count toward
+        // the same quorum (ZOOKEEPER-1732).
         self.established.insert(from, vote);
         let supporters = self.supporters(&self.established, &vote);
         if self.is_following(&supporters) && self.leads_itself(&self.established, &vote) {

@@ -9,7 +9,7 @@ use crate::wire::election::{Notification, ServerState};
 pub struct Vote {
     /// The server that this vote is for: a candidate during an election, and the leader afterwards.
     pub leader: ServerId,
-    /// The last zxid in the candidate's log when it was proposed.
+    /// The last zxid in the candidate's log at the time when it became a candidate.
     pub zxid: Zxid,
     /// The epoch of the candidate's history. Once the candidate is the established leader, this is the new epoch that
     /// it leads (ZOOKEEPER-1732).

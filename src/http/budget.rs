@@ -20,7 +20,7 @@ const UNSENT_BYTES_MAX: usize = 32 << 20;
 /// memory of such responses is bounded by the limit on the number of connections.
 const SMALL_BYTES_MAX: usize = 256 << 10;
 
-/// The bytes of all unsent large responses.
+/// Counts the total bytes of all unsent large responses.
 #[derive(Debug, Default)]
 pub(super) struct Budget(Arc<AtomicUsize>);
 

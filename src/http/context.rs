@@ -129,7 +129,7 @@ impl Context {
                 }
                 Err(reason) => Err(reason),
             };
-            // The send fails if the client has disconnected.
+            // Ignore the result: the send fails only if the client has disconnected.
             drop(reply.send(result));
             pause.await;
             drop(turn);

@@ -16,7 +16,7 @@ use crate::time::WallTime;
 pub(super) struct Exporter {
     window: Mutex<Window>,
     memory: Option<Memory>,
-    /// When the process started; `None` if the `process_*` families are disabled.
+    /// When the process started. `None` if the `process_*` metrics are disabled.
     started: Option<WallTime>,
 }
 

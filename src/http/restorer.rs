@@ -12,6 +12,6 @@ pub trait Restorer: Send + Sync {
     /// replaced. Blocks until the new data is durable and the server has started again. Calls must not overlap.
     ///
     /// # Errors
-    /// A message for the operator.
+    /// If the restore fails, returns a message for the operator.
     fn restore(&self, current: Version, body: &mut dyn Read) -> Result<Zxid, String>;
 }

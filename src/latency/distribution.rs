@@ -59,9 +59,9 @@ impl Distribution {
         &self.tally
     }
 
-    /// The value at `quantile` (0 to 1) among the values that were added after the copy `earlier` was made. `None` if
-    /// there are none. If `earlier` has values that `self` lacks, then `self` was reset in between, and all values of
-    /// `self` are used.
+    /// Returns the value at `quantile` (0 to 1), considering only the values added since `earlier`, an older copy of
+    /// `self`. Returns `None` if no values were added. If `earlier` has values that `self` lacks, `self` was reset in
+    /// between, so all its values are considered.
     pub fn quantile_since(&self, earlier: &Self, quantile: f64) -> Option<u64> {
         let count_at = |index| self.buckets.get(index).copied().unwrap_or(0);
         let has_restarted = earlier.buckets.iter().enumerate().any(|(index, count)| *count > count_at(index));

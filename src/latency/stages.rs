@@ -16,7 +16,7 @@ macro_rules! named {
         pub struct $table(Table<{ $kind::ALL.len() }>);
 
         impl $table {
-            /// Records the latency `took` `count` times.
+            /// Records `count` samples that each have the latency `took`.
             pub fn record_n(&mut self, which: $kind, took: Duration, count: u64) {
                 self.0.record_n(which as usize, took, count);
             }
@@ -44,8 +44,8 @@ named! {
     Stage {
         /// From the socket read until the request is parsed and dispatched.
         Decode = "decode",
-        /// From passing the request to the replica until the replica closes its batch. On a learner, the stage ends
-        /// when the replica picks the request up to forward it.
+        /// From the time the request is passed to the replica until the replica closes the request's batch. On a
+        /// learner, the stage ends when the replica picks the request up to forward it.
         Queue = "queue",
         /// Writing a batch to the log.
         LogWrite = "log_write",
@@ -55,7 +55,7 @@ named! {
         Quorum = "quorum",
         /// From the commit until the responding shard has received the new tree version.
         Publish = "publish",
-        /// From the finished response until it is written to the socket.
+        /// The time from finishing a response until it is written to the socket.
         Answer = "answer",
     }
     /// Latencies by stage, from one thread or merged from several.
@@ -63,7 +63,8 @@ named! {
 }
 
 named! {
-    /// A point in a transaction's life, timed from its creation and named as in Apache ZooKeeper.
+    /// A step in the processing of a transaction. Its latency is measured from the transaction's creation. The metric
+    /// names are those of Apache ZooKeeper.
     Milestone {
         /// A follower has received the proposal.
         Proposed = "proposal_latency",

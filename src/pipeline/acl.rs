@@ -46,9 +46,10 @@ pub fn grants_all_by_name(entry: &AclEntry, identities: &[Id<'_>], options: &Opt
 /// If a client has more identities than this, the results of its permission checks are cached.
 pub(super) const FEW_IDENTITIES: usize = 16;
 
-/// The size limit for expanding each `auth` entry of an ACL separately, as Apache does. An `auth` entry stands for all
-/// of the client's authenticated identities. If these take more bytes than this limit, or number more than
-/// `FEW_IDENTITIES`, the `auth` entries are first merged into one. The identities are then stored only once.
+/// The size in bytes up to which a client's identities count as short. An `auth` entry in an ACL expands to all of
+/// these identities. Normally each entry is expanded separately, as in Apache. If the identities exceed this size, or
+/// if there are more than `FEW_IDENTITIES`, the entries are first merged into one. The ACL then stores the identities
+/// only once.
 const SHORT_IDENTITIES_BYTES: usize = 1024;
 
 /// The cached result of a permission check, together with the ACL that was checked. The cache uses the ACL's memory

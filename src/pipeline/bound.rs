@@ -1,6 +1,6 @@
 //! Upper bounds for the length of a request's log record, computed before the request is processed. When the log is
-//! nearly full, the server uses them to accept only the requests that fit in the reserved space. It rejects the others
-//! before any state changes.
+//! nearly full, the server uses these bounds to accept only the requests that fit in the reserved space. It rejects the
+//! other requests before it changes any state.
 
 use super::acl::auth_entries;
 use super::{CLOSE_PATHS_BYTES_MAX, CONFIG_PATH, Pipeline, Request};
@@ -23,8 +23,8 @@ const CREATE: usize = 4 + 11 + 4 + 4 + 8;
 
 impl Pipeline {
     /// A tight upper bound on the size of this request's log record, in bytes. The bound holds if
-    /// [`process`](Self::process) or [`process_forwarded`](Self::process_forwarded) handles the request now. Computing
-    /// it requires decoding the request if the request contains an ACL.
+    /// [`process`](Self::process) or [`process_forwarded`](Self::process_forwarded) handles the request before the
+    /// state changes. A request that contains an ACL must be decoded to compute the bound.
     pub fn record_len_bound(&self, request: &Request<'_>) -> usize {
         let identities = request.identities;
         let mut reader = Reader::new(request.body);
@@ -69,8 +69,8 @@ impl Pipeline {
         CLOSE_PATHS_BYTES_MAX.min(self.options.txn_bytes_max)
     }
 
-    /// The record length bound for [`create_session`](Self::create_session), [`upgrade`](Self::upgrade) and the
-    /// leader's session key transactions.
+    /// An upper bound on the record length of the transactions from [`create_session`](Self::create_session) and
+    /// [`upgrade`](Self::upgrade). It also covers the leader's session key transactions.
     pub const fn create_len_bound(&self) -> usize {
         ENVELOPE + SessionKey::LEN
     }

@@ -35,7 +35,7 @@ pub fn may_hear_under(acl: &AclEntry, identities: &[Id<'_>], options: &auth::Opt
     acl::check(acl, Perms::READ, identities, options).is_ok()
 }
 
-/// Like [`may_hear`], for many changes. Caches the ACL checks of clients that have many identities.
+/// Performs the check of [`may_hear`] for many changes. It caches the results for clients that have many identities.
 #[derive(Default)]
 pub struct Hearers(BTreeMap<Watcher, Verdicts>);
 

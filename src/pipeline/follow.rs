@@ -30,7 +30,7 @@ pub enum FollowError {
     Undecodable {
         /// The record's zxid, or the last applied zxid if the header is unreadable too.
         zxid: Zxid,
-        /// The cause.
+        /// Why the record could not be decoded.
         error: DecodeError,
     },
     /// The record is not newer than the last applied transaction.
@@ -73,8 +73,8 @@ pub struct Followed<'r> {
     /// Whether the transaction withdrew the key from which session passwords are derived. If so, clients with such
     /// passwords must reconnect; see [`Pipeline::owners_by_key`].
     pub withdraws_key: bool,
-    /// The client's connection to this server, if the transaction closed its session or began to close it [in several
-    /// steps](begins_end). The caller must close the connection after sending its pending replies.
+    /// The connection to close, if the transaction closed the session of a client of this server, or began to close it
+    /// [in several steps](begins_end). The caller must first send the connection's queued replies.
     pub closed: Option<Owner>,
 }
 
@@ -116,10 +116,10 @@ impl Awaiting {
     }
 }
 
-/// The result of [`answer_of`].
+/// The outcome of a forwarded request. [`answer_of`] returns it after writing the reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Answered {
-    /// As in [`Done::err`](super::Done::err).
+    /// The error code for the reply header (see [`Done::err`](super::Done::err)).
     pub err: ErrorCode,
     /// Whether to close the connection after the reply (see [`Done::close`](super::Done::close)).
     pub close: bool,

@@ -1,9 +1,9 @@
 //! Leading an ensemble and stepping down (Apache's `LeaderZooKeeperServer`, `LeaderSessionTracker`).
 //!
-//! The leader's newest state (the head) includes uncommitted transactions. When its term ends, `step_down` keeps them,
-//! whereas `rewind` rolls them back. A rollback resets the tree to an earlier version and resets the zxid. It also
-//! undoes session changes, using the journal that the session table keeps. No trace of these transactions then remains
-//! for the next term.
+//! The leader's newest state (the head) includes uncommitted transactions. When the leader's term ends, `step_down`
+//! keeps these transactions, whereas `rewind` rolls them back. A rollback resets the tree to an earlier version and
+//! resets the zxid. It also undoes session changes, using the journal that the session table keeps. No trace of these
+//! transactions then remains for the next term.
 //!
 //! Invariants:
 //! - Every forwarded write produces a transaction with the request's session and xid, because the learner waits for
@@ -166,7 +166,8 @@ impl Pipeline {
                 self.commit_error(header, ErrorCode::SESSION_MOVED, sink)
             }
             OpCode::CREATE_SESSION => self.create_session_for(now, mono, request, sink),
-            // Like Apache, log the close even for an unknown session, because the learner waits for it.
+            // Like Apache, create a `closeSession` transaction even for an unknown session, because the learner waits
+            // for that transaction.
             OpCode::CLOSE_SESSION => self.close(now, request.session, request.xid.0, sink),
             OpCode::MULTI => self.multi(now, request, sink),
             OpCode::CREATE

@@ -366,7 +366,7 @@ impl Pipeline {
     /// Removes a session from `awaited`, because its `createSession` transaction has arrived. Returns the connection of
     /// the session's client on this server.
     pub(super) fn take_awaited_owner(&mut self, session: SessionId) -> Option<Owner> {
-        // If the leader changed before the createSession was committed, the session may have become local again.
+        // Look in the local sessions too: a leader change before the commit may have made the session local again.
         let local = self.local.owner(session);
         self.local.remove(session);
         self.awaited.remove(&session).map(|awaited| awaited.owner).or(local)

@@ -79,13 +79,13 @@ use crate::wire::response::{put_header_reply, put_reply};
 use crate::wire::stat::Stat;
 use crate::wire::txn::{SubTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
 
-/// Settings for validating writes. The tree has its own options (`digest.enabled`, extended types). Settings that
-/// appear in both must agree.
+/// Settings for validating writes. The tree has its own options (`digest.enabled`, extended types). A setting that
+/// appears both here and in the tree's options must have the same value in both.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Options {
-    /// Identities and access control lists.
+    /// Settings for authentication and access control lists.
     pub auth: auth::Options,
-    /// `emulate353TTLNodes`: whether to recognize TTL znodes in the format of ZooKeeper 3.5.3.
+    /// `extendedTypesEnabled`: whether TTL znodes can be created.
     pub extended_types: bool,
     /// Whether to read TTL znodes in the format of ZooKeeper 3.5.3 (`emulate353TTLNodes`).
     pub emulate_353: bool,
@@ -179,7 +179,7 @@ pub struct Done {
     /// The error code for the reply header. It is set even if there is no reply. For a failed multi it is OK, because a
     /// multi reports its errors in the body.
     pub err: ErrorCode,
-    /// Whether a record has been appended to [`Sink::log`]: the answer must wait until it is durable.
+    /// Whether a record has been appended to [`Sink::log`]. If so, the reply must wait until that record is durable.
     pub logged: bool,
     /// Whether to close the connection after the reply, because the session has ended or moved, or the operation is
     /// unknown.
@@ -192,9 +192,9 @@ pub struct Done {
 /// A session that has just been created.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Created {
-    /// Its id.
+    /// The id of the new session.
     pub session: SessionId,
-    /// Its password.
+    /// The session's password.
     pub password: Password,
     /// The timeout granted, in milliseconds.
     pub timeout_ms: i32,
@@ -383,7 +383,7 @@ impl Pipeline {
         }
     }
 
-    /// Answers an unknown operation with UNIMPLEMENTED, and has the connection closed.
+    /// Answers an unknown operation with UNIMPLEMENTED, and tells the caller to close the connection.
     fn refuse_unknown(&self, xid: Xid, reply: &mut Vec<u8>) -> Done {
         // Apache has not assigned a zxid at this point and replies with -1.
         put_header_reply(reply, xid, Zxid(-1), ErrorCode::UNIMPLEMENTED);
@@ -586,7 +586,8 @@ impl Pipeline {
         // no connection to check.
         self.sessions.set_closing(session);
         let header = self.next_header(now, session, cxid, OpCode::CLOSE_SESSION);
-        // If the record has no list of ephemerals (`None`), each server looks them up in its own tree.
+        // The record has no list of ephemerals if `closeSessionTxn.enabled` is off or the list is too long. Each server
+        // then looks them up in its own tree.
         let paths = self.closed_paths_len(session).map(|_| {
             let mut paths: Vec<Cow<'static, str>> =
                 self.tree.view().ephemerals(session).map(|path| Cow::Owned(path.to_owned())).collect();
@@ -693,7 +694,8 @@ impl Pipeline {
                 SessionState { any: Ok(()), global: Err(global) }
             }
             Err(SessionError::Unknown) => {
-                // Accept an unknown session whose id is from another server, because it may be local to that learner.
+                // Accept an unknown session if another server created its id, because it may be a local session of that
+                // server.
                 let is_foreign =
                     ensemble.local_sessions && (request.session.0 >> 56) & 0xFF != ensemble.server_id.0 & 0xFF;
                 let expired = Err(ErrorCode::SESSION_EXPIRED);
@@ -708,7 +710,7 @@ impl Pipeline {
     }
 
     fn note(&mut self, exceeded: Vec<Exceeded>) {
-        // A hard quota violation aborts the request, so it can only be the last entry.
+        // Only the last entry can be a hard quota violation, because such a violation aborts the request.
         let Some(last) = exceeded.last() else { return };
         if last.is_hard
             && let Some(count) = self.quota_errors.of_path(last.subject.as_bytes())
@@ -720,8 +722,8 @@ impl Pipeline {
     }
 }
 
-/// Why a request failed validation. `Refused` is always logged as an error transaction. `Undecodable` is logged only if
-/// a learner forwarded the request.
+/// Why a request failed validation. `Refused` always creates an error transaction. `Undecodable` creates one only if a
+/// learner forwarded the request.
 enum NotPrepared {
     Undecodable,
     Refused(ErrorCode),

@@ -24,10 +24,10 @@ pub(super) struct KeyOptions {
     secret: Option<Secret>,
     /// Whether this server follows a leader that cannot use a session key.
     is_suspended: bool,
-    /// Whether this server must withdraw the current key when it becomes the leader. This is necessary after it has
-    /// followed a leader that could not use keys. During that time, this server gave clients Apache-style passwords,
-    /// even for sessions whose passwords should have been derived from the key. No transaction records this, so the
-    /// server must remember it here.
+    /// Whether this server must withdraw the current password key when it becomes the leader. The flag is set once the
+    /// server has followed a leader that could not use keys. Under that leader, this server gave clients Apache-style
+    /// passwords, even for sessions whose passwords should have been derived from the key. No transaction records that
+    /// fact, so the server must remember it here.
     has_to_withdraw: bool,
 }
 
@@ -37,9 +37,9 @@ impl Pipeline {
         self.keys.secret = Some(secret);
     }
 
-    /// On a learner: records whether the leader can use a session key. If the leader cannot, it may be an Apache
-    /// server. This server then suspends the key and computes passwords as Apache does, so that its clients can
-    /// reconnect to Apache servers.
+    /// On a learner: records whether the leader can use a session key. A leader that cannot may be an Apache server. In
+    /// that case the learner suspends the key and computes passwords as Apache does, so that its clients can reconnect
+    /// to Apache servers.
     pub fn set_leaders_key_use(&mut self, key: KeyUse) {
         self.keys.is_suspended = key == KeyUse::Unable;
     }
@@ -52,8 +52,9 @@ impl Pipeline {
         self.keys.is_suspended = false;
     }
 
-    /// Whether this server, as leader, must withdraw the session key even if all members support keys. This is the case
-    /// if it earlier followed a leader that could not use keys, and so gave its clients Apache-style passwords.
+    /// Whether this server, as leader, must withdraw the session password key even if all members support keys. It must
+    /// do so if it earlier followed a leader that could not use keys. During that time, this server gave its clients
+    /// Apache-style passwords instead of passwords derived from the key.
     pub const fn has_to_withdraw_key(&self) -> bool {
         self.keys.has_to_withdraw
     }
@@ -114,7 +115,8 @@ impl Pipeline {
     fn next_key(&self) -> Option<SessionKey> {
         let before = self.tree.view().session_key();
         let secret = before.map(|key| key.secret).or(self.keys.secret)?;
-        // Skip generations that appear in existing session ids, because those sessions may use Apache-style passwords.
+        // Skip generations that appear in existing session ids. Those sessions may have Apache-style passwords, which
+        // do not come from the key.
         let sessions = self.sessions.iter().chain(self.local.iter()).map(|(session, _)| session);
         let taken = sessions.filter_map(generation_of).fold(0_u64, |taken, generation| taken | 1 << generation);
         let first = before.map_or(0, |key| key.generation + 1);
@@ -153,7 +155,7 @@ impl Pipeline {
     }
 
     fn commit_key(&mut self, now: WallTime, err: ErrorCode, key: Option<SessionKey>, sink: &mut Sink<'_>) -> Done {
-        // Use an xid that no client uses, so that the transaction matches no request.
+        // Use an xid that no client uses, so that the transaction is not mistaken for the result of a request.
         let header = self.next_header(now, SessionId::NONE, i32::MIN, OpCode::ERROR);
         let start = sink.log.len();
         if let Some(key) = key {
@@ -166,9 +168,9 @@ impl Pipeline {
         done
     }
 
-    /// Returns the connections whose session passwords were derived from the session key. After the key is withdrawn,
-    /// their clients must reconnect to receive an Apache-style password, which every server accepts. Local sessions are
-    /// excluded, because they cannot move to another server.
+    /// Returns the connections whose session passwords were derived from the session key. If the leader withdraws that
+    /// key, these clients must reconnect to receive an Apache-style password, which every server accepts. Local
+    /// sessions are excluded, because they cannot move to another server.
     pub fn owners_by_key(&self) -> Vec<Owner> {
         let Some(key) = self.tree.view().session_key() else { return Vec::new() };
         let sessions = self.sessions.iter().map(|(session, _)| session);

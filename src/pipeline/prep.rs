@@ -31,7 +31,8 @@ use crate::wire::txn::{CreateKind, CreateTxn, Txn};
 pub(super) struct SessionState {
     /// The result of the check that applies to every write (Apache's `checkSession`).
     pub(super) any: Result<(), ErrorCode>,
-    /// The result for a write that creates an ephemeral znode, which needs a global session (`checkGlobalSession`).
+    /// The result of the check for a write that creates an ephemeral znode. Such a write needs a global session
+    /// (`checkGlobalSession`).
     pub(super) global: Result<(), ErrorCode>,
 }
 
@@ -251,7 +252,7 @@ impl<'p> Prep<'p> {
         Ok(Txn::Delete { path: request.path.clone() })
     }
 
-    /// The internal `deleteContainer`.
+    /// Prepares the deletion of a container or TTL znode (the internal `deleteContainer` operation).
     ///
     /// The container or TTL znode may have been replaced by a regular znode since it was selected for deletion. Unlike
     /// Apache, this function does not delete the regular znode.

@@ -23,10 +23,10 @@ pub struct Exceeded {
 /// Checks that the quota allows `count` more znodes and `bytes` more bytes of data at `path`. Calls `note` for each
 /// violation.
 ///
-/// As in Apache, usage comes from the tree and excludes earlier operations of the same multi.
+/// The current usage is read from the tree, so it excludes earlier operations of the same multi. Apache does the same.
 ///
 /// # Errors
-/// QUOTA_EXCEEDED, for a hard quota.
+/// QUOTA_EXCEEDED if a hard quota would be exceeded.
 pub(super) fn check(
     view: &View,
     path: &str,
@@ -35,7 +35,7 @@ pub(super) fn check(
     mut note: impl FnMut(Exceeded),
 ) -> Result<(), ErrorCode> {
     let Some(subject) = view.quota_for(path) else { return Ok(()) };
-    // Clients can delete either quota znode or write invalid data to it. Then no limit applies.
+    // No limit applies if a client has deleted the limits znode or the stats znode, or has written invalid limits.
     let Some(limits) = view.znode(&limits_path(subject)) else { return Ok(()) };
     let limits = StatsTrack::parse(limits.data().unwrap_or_default());
     let limit = |soft: Option<i64>, hard: Option<i64>| {

@@ -153,9 +153,9 @@ pub fn answer(
     err
 }
 
-/// The size limit for the reply to a `multiRead`. The request is rejected if its reply has exceeded this size while
-/// operations remain. Without a limit, a 1 MB request could read a large znode 60,000 times while the other clients of
-/// the shard wait.
+/// The size limit for the reply to a `multiRead`. It is checked before each operation, and the request is rejected if
+/// the reply is already larger. Without a limit, a 1 MB request could read a large znode 60,000 times while the other
+/// clients of the shard wait.
 pub const MULTI_READ_BYTES_MAX: usize = 16 << 20;
 
 /// Each listed child counts as this many additional bytes towards the limit of a `multiRead`. Listing a child takes

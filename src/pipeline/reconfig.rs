@@ -2,8 +2,9 @@
 //!
 //! A `reconfig` is a normal write to `/zookeeper/config`, except that its zxid becomes the configuration version. Just
 //! before the request is processed, the replica supplies the current members and the servers that are in sync
-//! ([`Pipeline::set_quorum`]). Just after, it collects the new configuration ([`Pipeline::take_reconfigured`]). The
-//! checks run in the order of `PrepRequestProcessor`, which determines the error that a client sees.
+//! ([`Pipeline::set_quorum`]). Just after, the replica collects the new configuration
+//! ([`Pipeline::take_reconfigured`]). The request is validated in the same order as in Apache's `PrepRequestProcessor`,
+//! because that order determines which error a client sees.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -34,7 +34,7 @@ impl Quorums {
         }
     }
 
-    /// Whether the `voters` among `acks` form a quorum.
+    /// Whether the servers in `acks` form a quorum. Servers that are not in `voters` are ignored.
     ///
     /// In a hierarchy, a group's total weight includes all its servers, even non-voters. A group with weight 0 is
     /// ignored, also when counting the groups.
@@ -132,7 +132,8 @@ mod tests {
     fn an_observer_adds_to_its_groups_weight_but_its_ack_does_not_count() {
         let (quorums, mut voters) = hierarchy(&[&[1, 2, 3]], &[(3, 2)]);
         voters.remove(&ServerId(3));
-        // The observer has 2 of the group's weight of 4. The two voters have the other 2, which is not more than half.
+        // The group's weight is 4: 2 for the observer and 1 for each voter. The voters hold only half, which is no
+        // quorum.
         assert!(!quorums.contains_quorum(&voters, list(&[1, 2, 3])));
     }
 

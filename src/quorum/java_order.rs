@@ -18,7 +18,8 @@ fn hash(key: i64) -> usize {
     (folded ^ folded >> 16) as usize
 }
 
-/// Returns `keys` in the order in which a HashMap would iterate over them. The input must be ascending and unique.
+/// Returns `keys` in the order in which Java's `HashMap` would iterate over them. The input must be ascending and
+/// unique.
 pub(super) fn java_order(keys: impl IntoIterator<Item = i64>) -> Vec<i64> {
     let keys: Vec<_> = keys.into_iter().collect();
     debug_assert!(keys.is_sorted());

@@ -30,8 +30,7 @@ pub struct QuorumError {
 pub enum QuorumErrorKind {
     /// A configuration line is not well formed.
     Form,
-    /// A server id, group id or weight is not a number. This case has its own category because Apache rejects such a
-    /// `reconfig` with MARSHALLING_ERROR instead of BAD_ARGUMENTS.
+    /// Two configuration lines contradict each other.
     Conflict,
     /// A server id, group id or weight is not a number. This is a separate category because Apache rejects such a
     /// `reconfig` with `MARSHALLINGERROR` instead of `BADARGUMENTS`.
@@ -54,7 +53,7 @@ impl QuorumError {
     }
 }
 
-/// A host as it was written, without brackets, and a port.
+/// A host and a port. The host is stored as it was written, but without the brackets around an IPv6 address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostPort {
     /// Name or address.
@@ -121,7 +120,7 @@ impl HostPort {
 /// Whether a member votes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PeerType {
-    /// It votes and may lead.
+    /// A member that votes and may lead.
     #[default]
     Participant,
     /// A member that follows the leader but does not vote.
@@ -162,7 +161,7 @@ pub struct PeerAddress {
 pub struct Member {
     /// The N of `server.N`.
     pub id: ServerId,
-    /// Its addresses, more than one only with `multiAddress.enabled`. Never empty.
+    /// The member's addresses. There is always at least one. More than one requires `multiAddress.enabled`.
     pub addresses: Vec<PeerAddress>,
     /// The member's role: participant or observer.
     pub peer_type: PeerType,

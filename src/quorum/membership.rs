@@ -83,7 +83,7 @@ impl Membership {
         self.quorums.contains_quorum(&voters, acks)
     }
 
-    /// The same members with the same roles, addresses and quorums; versions may differ.
+    /// Whether both configurations have the same members, roles, addresses and quorums. Their versions may differ.
     pub fn same_members(&self, other: &Self) -> bool {
         self.members == other.members && self.quorums == other.quorums
     }
@@ -107,7 +107,8 @@ impl Membership {
         })
     }
 
-    /// Formats Apache's text: a line per member, group and weight, then `version=` in hexadecimal without a newline.
+    /// Formats the membership as Apache does, with one line per member, group and weight. The last line is `version=`
+    /// with a hexadecimal number, and has no trailing newline.
     pub fn to_text(&self) -> String {
         let mut text = String::new();
         for id in java_order(self.members.keys().map(|id| id.0)) {
@@ -205,7 +206,7 @@ impl Membership {
     }
 }
 
-/// The number after the first dot of `server.N`.
+/// Parses the number `N` in a key such as `server.N`.
 fn number_of(key: &str) -> Result<i64, QuorumError> {
     number(key.split_once('.').map_or(key, |(_, number)| number))
 }

@@ -40,7 +40,7 @@ pub struct Segment {
     pub changes: Vec<Change>,
     /// The responses to the writes, in one list per shard. Each list is in the order of the writes.
     pub replies: Vec<Vec<Reply>>,
-    /// The frames that the replies point into.
+    /// The encoded response frames. The entries of `replies` point into this buffer.
     pub frames: Vec<u8>,
 }
 
@@ -59,9 +59,9 @@ pub struct Reply {
 /// The content of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplyKind {
-    /// A frame to send.
+    /// A response frame to send, given as its byte range in the segment's `frames`.
     Answer(Range<usize>),
-    /// The last frame to send: the session is closed.
+    /// The last frame to send on this connection, because the session is closed.
     Last(Range<usize>),
     /// The handshake succeeded.
     Opened {

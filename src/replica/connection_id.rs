@@ -18,7 +18,7 @@ impl ConnectionId {
     /// The number of bits that `generation` takes in a packed id.
     const GENERATION_BITS: u32 = 24;
 
-    /// The generation after `generation`; never 0, so that no packed id is 0.
+    /// Returns the generation after `generation`. It skips 0 when it wraps around, so that no packed id is 0.
     pub const fn next_generation(generation: u32) -> u32 {
         let next = (generation + 1) & ((1 << Self::GENERATION_BITS) - 1);
         if next == 0 { 1 } else { next }

@@ -115,8 +115,8 @@ pub enum Action {
     /// Send a message to a shard.
     ToShard(usize, ToShard),
 
-    /// The configurations changed. Use them for new peer connections, and make them durable before any later log
-    /// record. Answer with [`Event::Configured`] or [`Event::ConfigureFailed`].
+    /// The committed or the proposed configuration has changed. Use both for new peer connections, and make them
+    /// durable before any later log record. Answer with [`Event::Configured`] or [`Event::ConfigureFailed`].
     Configure {
         /// The committed configuration.
         committed: Arc<Membership>,
@@ -132,7 +132,8 @@ pub enum Action {
         /// The encoded vote, without the length prefix.
         bytes: Arc<[u8]>,
     },
-    /// If true, accept learners on the quorum port. If false, close the port and all links.
+    /// Opens (true) or closes (false) the quorum port, on which learners connect. Closing the port also closes all
+    /// learner connections.
     Listen(bool),
     /// Send to a learner.
     ToLink(LinkId, Vec<u8>),
@@ -168,7 +169,7 @@ pub enum Action {
     LookUpMember(ServerId),
     /// Connect to the leader, retrying as configured. Answer with [`Event::LeaderConnected`] or [`Event::LeaderLost`].
     Dial(DialId, ServerId),
-    /// Send to the leader.
+    /// Send these bytes to the leader.
     ToLeader(DialId, Vec<u8>),
     /// Close the connection to the leader, and report no more events for it.
     HangUp(DialId),

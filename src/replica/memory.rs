@@ -36,8 +36,8 @@ pub(super) struct Memory {
 }
 
 impl Memory {
-    /// The bytes available for new data. The process uses `used` bytes of at most `most`, and the tree holds `data`
-    /// bytes.
+    /// Returns the number of bytes available for new data. `used` is the process's memory use, `most` is its limit, and
+    /// `data` is the size of the tree, all in bytes.
     fn free(&mut self, used: u64, most: u64, data: u64) -> u64 {
         self.peak = (self.peak.0.max(used), self.peak.1.max(data));
         let (peak_used, peak_data) = self.peak;
@@ -50,14 +50,15 @@ impl Memory {
         self.is_short
     }
 
-    /// Whether so many bytes were written to the log since the last memory check that the next check should not wait
-    /// for a tick.
+    /// Whether to check the memory now instead of at the next tick. This is the case once `LOOK_AFTER_BYTES` were
+    /// written to the log since the last check.
     pub(super) const fn is_due(&self, core: &Core) -> bool {
         core.room().given().abs_diff(self.log_given) >= LOOK_AFTER_BYTES
     }
 
     /// Processes a memory measurement: the process uses `used` bytes, and its limit is `most` bytes. Tells the pipeline
-    /// whether to refuse writes that add data. Returns whether the reserve is almost used up.
+    /// whether to refuse writes that add data. Returns whether free memory is so low that a learner must leave the
+    /// ensemble.
     pub(super) fn update(&mut self, core: &mut Core, used: u64, most: u64) -> bool {
         let view = core.pipeline().view();
         let data = view.approximate_data_size() + view.node_count() as u64 * ZNODE_BYTES;

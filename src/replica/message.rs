@@ -23,7 +23,7 @@ pub use super::connection_id::ConnectionId;
 /// The messages that a shard has collected for the replica since it sent its previous batch.
 #[derive(Debug, Default)]
 pub struct ShardBatch {
-    /// The items, in the order in which they happened on the shard.
+    /// The concatenated request bodies.
     pub bodies: Vec<u8>,
     /// The messages, in the order in which the shard produced them.
     pub items: Vec<ShardItem>,
@@ -170,7 +170,8 @@ pub enum ToShard {
     Tell(Ask),
     /// The complete answer to this shard's query.
     Answer(Ask, Arc<Gathered>),
-    /// The server's role changed. Serve clients accordingly, starting from this version.
+    /// The server's role has changed. The shard must serve clients according to the new role, starting from this tree
+    /// version.
     Standing(Standing, Version),
     /// Shut down. This is the last message.
     Stop,
@@ -219,9 +220,9 @@ pub struct ReplicaReport {
     pub sessions: Vec<SessionReport>,
     /// Number of sessions.
     pub session_count: u64,
-    /// Sessions that have expired since the server started.
+    /// The number of sessions that have expired since the server started.
     pub expired_count: u64,
-    /// Writes applied and not yet durable.
+    /// The number of writes that are applied but not yet durable.
     pub outstanding: u64,
     /// Sizes of the last, smallest and largest transaction in bytes. All are zero until this server creates a
     /// transaction, which only a standalone server or a leader does.
@@ -243,7 +244,8 @@ pub struct ReplicaReport {
     /// The number of requests that exceeded a hard quota and were rejected, since the server started or since the last
     /// `srst`.
     pub quota_errors: Namespaces<u64>,
-    /// Sessions that have ended since the server started. Only sessions that were owned by a connection are counted.
+    /// The number of sessions that have ended since the server started. A session that had no owner (no connection)
+    /// when it ended is not counted.
     pub ended_count: u64,
     /// Reconfigurations that this server committed in its last term as leader.
     pub reconfigurations: u64,
@@ -329,7 +331,7 @@ pub struct EnsembleReport {
     pub learners: Vec<LearnerReport>,
     /// On the leader: the number of unanswered `sync` requests, from its own clients and from learners.
     pub pending_syncs: u64,
-    /// Transactions after which this server's digest differed from the leader's.
+    /// The number of transactions after which this server's digest differed from the leader's.
     pub digest_mismatches: u64,
     /// The synchronizations and session revalidations that this server has performed for learners since it started.
     pub syncs: SyncCounts,
@@ -355,11 +357,11 @@ pub struct LearnerReport {
     pub is_observer: bool,
     /// Whether it has finished synchronizing.
     pub is_synced: bool,
-    /// The last transaction that it has acknowledged.
+    /// The last transaction that the learner has acknowledged.
     pub acked: Zxid,
     /// The number of proposals that the learner has not acknowledged.
     pub lag: u64,
-    /// Number of requests that it has forwarded.
+    /// The number of requests that the learner has forwarded to the leader.
     pub requests: u64,
     /// The learner's connection, or `None` if it is closing.
     pub link: Option<LinkReport>,
@@ -374,13 +376,14 @@ pub struct LinkReport {
     pub peer: SocketAddr,
     /// When the connection was accepted.
     pub opened: WallTime,
-    /// Packets from the learner.
+    /// The number of packets received from the learner.
     pub received: u64,
     /// The number of packets sent to the learner.
     pub sent: u64,
-    /// Entries in the send queue. The replica cannot see that queue, so the server's I/O code fills in this field.
+    /// The highest zxid in a packet to the learner.
     pub last_sent: Zxid,
-    /// Entries in the send queue. The replica does not see that queue, so the I/O code that runs it fills this in.
+    /// The number of entries in the send queue. The replica cannot see that queue, so the server's I/O code fills in
+    /// this field.
     pub queued: u64,
     /// Bytes in the send queue.
     pub queued_bytes: u64,

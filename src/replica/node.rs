@@ -34,7 +34,8 @@ enum Mode {
 }
 
 impl Replica {
-    /// Creates a standalone server from the recovered `pipeline`. Shards start with [`Replica::published_version`].
+    /// Creates a standalone server from the recovered `pipeline`. The shards get their initial version from
+    /// [`Replica::published_version`].
     pub fn new(options: Options, pipeline: Pipeline, now: Now) -> Self {
         Self::with(Core::new(&options, pipeline, now), Mode::Standalone(Box::default()))
     }
@@ -129,7 +130,7 @@ impl Replica {
     fn handle_told(&mut self, ask: Ask, part: Part) {
         if let Some(parts) = self.queries.add_part(ask, part, self.core.shards()) {
             let gathered = Gathered { replica: self.report(ask.question), parts };
-            // Reset only after all shards have answered. Queries complete in order, so none sees a partial reset.
+            // Reset only after all shards have answered. Queries complete in order, so no query sees a partial reset.
             if ask.question == Question::ResetStats {
                 queries::reset(&mut self.core);
             }
@@ -166,7 +167,7 @@ impl Replica {
         }
     }
 
-    /// The version that shards begin with.
+    /// The published version of the tree. Shards start with this version.
     pub fn published_version(&self) -> &Version {
         self.core.published()
     }

@@ -95,7 +95,7 @@ mod tests {
 
     #[test]
     fn filter_intercepts_only_the_expedited_barrier_on_this_thread_and_its_children() {
-        // The kernel rejects these flags, so a success must come from the filter.
+        // The kernel rejects these flags. A call with them succeeds only if the seccomp filter intercepts it.
         let wrong_flags = u32::MAX;
         let known = membarrier(0, 0).expect("the kernel supports membarrier");
         assert_ne!(known & i64::from(PRIVATE_EXPEDITED), 0);

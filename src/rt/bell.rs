@@ -26,14 +26,14 @@ use socket2::{Domain, Socket, Type};
 /// The number of slots per bell.
 pub(crate) const SLOTS_MAX: u32 = u64::BITS;
 
-/// Shared by the owner and all threads that wake it.
+/// A doorbell. The thread that owns it shares it with all threads that wake the owner.
 pub(crate) struct Bell {
     bits: AtomicU64,
     armed: AtomicBool,
     button: Button,
 }
 
-/// The descriptor that wakes a sleeping owner.
+/// The file descriptor that wakes the bell's owner when that thread sleeps.
 enum Button {
     /// One end of a socket pair. glommio reads the other end like any socket.
     Socket(Socket),
@@ -164,7 +164,7 @@ mod tests {
         assert!(bell.arm());
         bell.wake(0);
         let mut poll = libc::pollfd { fd: bell.event_fd(), events: libc::POLLIN, revents: 0 };
-        // SAFETY: one valid pollfd.
+        // SAFETY: the pointer refers to one valid `pollfd`, and the count is 1.
         assert_eq!(unsafe { libc::poll(&raw mut poll, 1, 0) }, 1);
         bell.silence();
         // SAFETY: one valid pollfd.

@@ -98,7 +98,7 @@ impl fmt::Debug for Alarm {
     }
 }
 
-/// See [`Alarm::guard`].
+/// Raises the alarm if it is dropped during a panic. Created by [`Alarm::guard`].
 #[derive(Debug)]
 pub struct AlarmGuard(Alarm);
 
@@ -214,8 +214,8 @@ impl JoinHandle {
 /// `core` if one is given. This function blocks until the executor has created its rings and has slept once, because
 /// the first sleep stalls for tens of milliseconds.
 ///
-/// When the future is done, all tasks of the executor are cancelled and dropped. The thread then ends, unless the
-/// executor is pooled.
+/// When the future is done, all tasks of the executor are canceled and dropped. The thread then ends, unless the
+/// executor is kept for reuse (`Options::is_pooled`).
 pub fn spawn<F, M>(name: &str, core: Option<usize>, options: Options, make: M) -> Result<JoinHandle, StartError>
 where
     M: FnOnce() -> F + Send + 'static,
@@ -389,7 +389,7 @@ fn build(settings: &Settings) -> Result<glommio::LocalExecutor, StartError> {
     })
 }
 
-/// sched_setaffinity refuses a core outside the cpuset with EINVAL.
+/// Whether `error` is EINVAL. `sched_setaffinity` returns that error for a core outside the process's cpuset.
 fn is_einval(error: &glommio::GlommioError<()>) -> bool {
     matches!(error, glommio::GlommioError::IoError(error) if error.raw_os_error() == Some(libc::EINVAL))
 }
@@ -426,8 +426,8 @@ pub async fn sleep(duration: Duration) {
 }
 
 /// Lets all other ready tasks run, and lets glommio poll its io_urings for I/O. This takes a few microseconds. glommio
-/// polls only when no task is ready, so the calling task must not be ready either. This function therefore signals the
-/// executor's own wake-up mechanism (`bell.rs`) and waits until the wake-up arrives through the ring.
+/// polls only when no task is ready, so the calling task has to really wait. It therefore sends its own executor a
+/// wake-up (`bell.rs`) and waits until that wake-up arrives through io_uring.
 pub async fn yield_now() {
     let local = Local::current();
     let turn = local.turn.get();
@@ -498,7 +498,8 @@ pub async fn timeout<T>(limit: Duration, future: impl Future<Output = T>) -> Opt
         .await
 }
 
-/// Schedules a task without running it. [`glommio::spawn_local`] would run it at once, while the caller holds borrows.
+/// Schedules a task without running it. [`glommio::spawn_local`] would run it at once, while the caller may still hold
+/// `RefCell` borrows.
 fn spawn_raw(future: impl Future<Output = ()> + 'static) -> glommio::Task<()> {
     let queue = glommio::executor().current_task_queue();
     let future: Pin<Box<dyn Future<Output = ()>>> = Box::pin(future);
@@ -507,7 +508,7 @@ fn spawn_raw(future: impl Future<Output = ()> + 'static) -> glommio::Task<()> {
 
 /// The slot of the executor's `Bell` that wakes tasks waiting for space in a full inbox.
 const ROOM_SLOT: u32 = 0;
-/// The bell slot that wakes tasks that have yielded.
+/// The slot of the executor's `Bell` that wakes tasks that have yielded.
 const YIELD_SLOT: u32 = 1;
 const SLOTS_RESERVED: u64 = 1 << ROOM_SLOT | 1 << YIELD_SLOT;
 
@@ -533,7 +534,8 @@ pub(crate) struct Local {
     next_task: Cell<u64>,
 }
 
-/// The wakers of the bell's slots.
+/// The wakers of the event sources that can wake this executor. Each source uses one slot (one bit) of the executor's
+/// `Bell`.
 struct Slots {
     taken: u64,
     wakers: [Option<Waker>; SLOTS_MAX as usize],
@@ -576,7 +578,7 @@ impl Local {
         &self.bell
     }
 
-    /// Reserves a slot of the bell for one inbox.
+    /// Reserves a slot in this executor's `Bell` for one inbox. Other threads use the slot to wake the inbox's task.
     ///
     /// # Panics
     /// If all slots are taken. That should not happen, because an executor has only a few inboxes.
@@ -648,7 +650,7 @@ pub(crate) fn ring_for_room(bell: &Bell) {
 }
 
 async fn answer_bell(local: Rc<Local>, mut ear: UnixStream) {
-    // The bell outlives this task, so the read never sees the end of the stream.
+    // The bell owns the other end of the socket `ear` and outlives this task, so the read never sees end of file.
     let mut heard = [0; 64];
     loop {
         local.answer();
@@ -762,7 +764,8 @@ mod tests {
         assert_eq!(handle.join(), Err(Panicked { name: "panics".to_owned() }));
     }
 
-    /// Two futures in one task wait for each other, so one is always ready. The executor must still poll its rings.
+    /// Two futures in one task wake each other in turn, so one of them is always ready. The executor must still poll
+    /// its io_uring rings.
     #[test]
     fn futures_that_wake_each_other_do_not_starve_ring_polling() {
         const ROUNDS_MAX: u32 = 2_000;

@@ -68,7 +68,7 @@ pub struct FaultyDisk<D> {
 }
 
 impl<D: Disk> FaultyDisk<D> {
-    /// Wraps `disk`.
+    /// Wraps `disk` and injects `fault` into its operations.
     pub fn new(disk: D, fault: Fault) -> Self {
         Self { disk, fault, seen: 0, failed: Vec::new(), names: Vec::new() }
     }

@@ -6,8 +6,8 @@
 //! busy.
 //!
 //! The receiver can be an executor's task ([`Receiver::recv_many`]), a plain thread ([`Receiver::recv_many_blocking`]),
-//! or a thread that sleeps in an io_uring ([`Receiver::attach_doorbell`]). Each kind is woken differently. The first of
-//! these calls binds the inbox to that kind of receiver permanently.
+//! or a thread that sleeps in an io_uring ([`Receiver::attach_doorbell`]). Each kind is woken differently. Whichever
+//! method is called first binds the inbox to that kind of receiver permanently.
 //!
 //! A full inbox applies back-pressure: [`Sender::try_send`] returns the message, [`Sender::send`] suspends the task,
 //! and [`Sender::send_blocking`] blocks the thread. All waiting tasks are woken when the receiver takes a message.
@@ -75,8 +75,8 @@ struct Shared {
     waiting: AtomicBool,
     owner: OnceLock<Owner>,
     senders: AtomicUsize,
-    /// A sending task is waiting for space. The task sets this flag before its last attempt to send. So either that
-    /// attempt finds space, or the receiver sees the flag when it frees space.
+    /// Whether a sending task is waiting for space. The task sets this flag before its last attempt to send. So either
+    /// that attempt finds space, or the receiver sees the flag when it frees space.
     room_wanted: AtomicBool,
     room: Mutex<Vec<Arc<Bell>>>,
     /// Whether the inbox has stopped accepting messages.
@@ -146,7 +146,8 @@ impl<T: Send> Sender<T> {
     pub async fn send(&self, message: T) -> Result<(), SendError<T>> {
         let mut message = Some(message);
         poll_fn(|cx| {
-            // Register for a wake-up and then retry, so that space freed in between is not missed.
+            // If the inbox is full, register for a wake-up and retry. Space may have been freed just before the
+            // registration.
             for last_try in [false, true] {
                 let Some(unsent) = message.take() else { panic!("a send was polled after completion") };
                 match self.try_send(unsent) {
@@ -156,7 +157,8 @@ impl<T: Send> Sender<T> {
                 }
                 if !last_try {
                     self.want_room(cx);
-                    // Wake the receiver to free space. It may be asleep if `send_without_waking` filled the inbox.
+                    // Wake the receiver, so that it frees space. It may be asleep if `send_without_waking` filled the
+                    // inbox.
                     self.wake();
                 }
             }
@@ -260,10 +262,11 @@ impl<T> Drop for Sender<T> {
 
 /// The receiving end.
 pub struct Receiver<T> {
-    /// `None` only while the receiver is being dropped.
+    /// The queued messages. `None` only while the receiver is being dropped.
     queue: Option<flume::Receiver<T>>,
     shared: Arc<Shared>,
-    /// The slot of the executor's bell, once bound to an executor.
+    /// This inbox's slot in the bell that wakes the executor (see `rt/bell.rs`). `None` until the inbox is bound to an
+    /// executor.
     slot: Option<u32>,
 }
 
@@ -445,7 +448,7 @@ const DOORBELL_SLOT: u32 = 0;
 pub struct Doorbell(pub(crate) Arc<Bell>);
 
 impl Doorbell {
-    /// Wakes the owner without sending a message.
+    /// Wakes the receiving thread without sending a message.
     pub fn ring(&self) {
         self.0.wake(DOORBELL_SLOT);
     }

@@ -142,7 +142,8 @@ fn set_turn(nanos: u64) {
     }
 }
 
-/// Pins this thread. Errors are ignored: the core was just checked, and running elsewhere is only slower.
+/// Pins this thread to `core`. Errors are ignored: the caller has just checked the core, and running on another one is
+/// only slower.
 fn pin(core: usize) {
     // SAFETY: an all-zero cpu_set_t is valid. `core` came from such a set, so it is in range. The call only reads the
     // set.

@@ -29,7 +29,7 @@ pub enum BindError {
     /// Permission denied, for example for a port below 1024.
     #[error("{addr}: this user may not listen there")]
     Forbidden {
-        /// The address asked for.
+        /// The requested listen address.
         addr: SocketAddr,
     },
     /// The address is not one of this machine's.
@@ -49,7 +49,7 @@ pub enum BindError {
     /// Anything else.
     #[error("{addr}: cannot listen: {source}")]
     Other {
-        /// The address asked for.
+        /// The address that the server tried to listen on.
         addr: SocketAddr,
         /// The system's error.
         source: io::Error,
@@ -185,7 +185,7 @@ impl Listener {
 /// would keep the socket and its port open.
 impl Drop for Listener {
     fn drop(&mut self) {
-        // Pending connections are reset, as with a normal close.
+        // Connections that were not accepted yet are reset, just as with a normal close.
         let _ = self.socket.shutdown(Shutdown::Both);
         open_sockets::unregister(self.socket.as_raw_fd());
     }

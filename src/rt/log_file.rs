@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 /// The permissions of a new file. The owner may write it, and a log shipper in the owner's group may read it.
 const MODE: u32 = 0o640;
 
-/// When a file is rotated, and how many old files stay.
+/// Settings for log rotation: the size at which a file is rotated, and the number of old files to keep.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Rotation {
     /// Maximum file size in bytes. A write that would exceed it starts a new file.

@@ -51,7 +51,7 @@ impl Memory {
         let machine = kib_field(&read("/proc/meminfo")?, "MemTotal:")?;
         let groups = read("/proc/self/cgroup").zip(read("/proc/self/mountinfo"));
         let files = groups.map_or_else(Vec::new, |(groups, mounts)| limit_files(&groups, &mounts));
-        // Read the `SUMMARY` files here and never again: the kernel computes costly statistics for each read.
+        // Read the `memory.stat` files only once, because the kernel computes costly statistics for each read.
         let (summaries, groups): (Vec<_>, Vec<_>) = files.into_iter().partition(|file| file.ends_with(SUMMARY));
         let machine = summaries.iter().filter_map(|file| read_limit(file)).fold(machine, u64::min);
         let soft = |limit: std::io::Result<Limit>| limit.map_or(u64::MAX, |limit| limit.soft);
@@ -123,7 +123,7 @@ fn limit_files(groups: &str, mounts: &str) -> Vec<PathBuf> {
             continue;
         }
         let Some((root, mounted)) = mounts.lines().find_map(|line| group_mount(line, is_v2)) else { continue };
-        // Find the group's folder. A container may mount only its own group, so fall back to the mount point itself.
+        // Find the cgroup's folder. A container may mount only its own cgroup, so fall back to the mount point itself.
         let below = Path::new(path).strip_prefix(&root).unwrap_or_else(|_| Path::new(""));
         let own = mounted.join(below);
         if is_v2 {
@@ -153,7 +153,7 @@ fn group_mount(line: &str, is_v2: bool) -> Option<(PathBuf, PathBuf)> {
     is_it.then(|| (unescape(root), unescape(place)))
 }
 
-/// `mountinfo` writes spaces in paths as octal escapes.
+/// Decodes a path from `mountinfo`, which writes spaces as octal escapes.
 fn unescape(path: &str) -> PathBuf {
     PathBuf::from(path.replace("\\040", " "))
 }

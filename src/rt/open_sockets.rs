@@ -18,7 +18,8 @@ pub(super) fn unregister(fd: RawFd) {
     let _ = OPEN.try_with(|open| open.borrow_mut().remove(&fd));
 }
 
-/// Shuts down all sockets of this thread after a panic, which leaks the tasks that own them.
+/// Shuts down all sockets of this thread after a panic. They would otherwise stay open, because a panic leaks the tasks
+/// that own them.
 pub(super) fn shut_down_all() {
     for fd in OPEN.take() {
         // SAFETY: owners unregister a descriptor before closing it, so this one is open.

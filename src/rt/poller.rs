@@ -26,7 +26,7 @@ pub struct Poller {
 pub struct Ready {
     /// The token that the socket was added with.
     pub token: usize,
-    /// A read will return data, the end of the stream or an error.
+    /// Whether a read would return at once, with data, the end of the stream or an error.
     pub readable: bool,
     /// The socket accepts data again, has connected, or has failed.
     pub writable: bool,

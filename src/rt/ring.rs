@@ -200,16 +200,17 @@ impl Ring {
             this.probe(folder)?;
             let folder = &mut this.folders[folder];
             if !folder.direct && options.durability.is_none() {
-                // Without O_DIRECT, RWF_DSYNC gains nothing: a kernel worker thread does the sync. Use fdatasync.
+                // Without O_DIRECT, RWF_DSYNC is no faster, because it leaves the sync to a kernel worker thread. So
+                // use fdatasync.
                 folder.durability = Durability::WriteThenSync;
             }
         }
         Ok(this)
     }
 
-    /// Fails if a log file is in the snapshot folder, or the reverse, because recovery would not find a misplaced file.
-    /// If that file stores the epochs, the server would forget which epoch it has accepted, and could accept a second
-    /// leader for the same epoch. Does nothing if the log and the snapshots share one folder.
+    /// Fails if a file is in the wrong folder (the log's or the snapshots'), because recovery would not find it there.
+    /// A misplaced epoch file would make the server forget its accepted epoch, so it could accept a second leader for
+    /// that epoch. Does nothing if the log and the snapshots share one folder.
     fn check_names(&self, folder: usize) -> Result<(), OpenError> {
         let [log, snapshots] = &self.folders[..] else { return Ok(()) };
         let (here, there) = if folder == 0 { (log, snapshots) } else { (snapshots, log) };
@@ -237,12 +238,12 @@ impl Ring {
         self.folders.iter().all(|folder| folder.direct)
     }
 
-    /// How durable writes to the log are made.
+    /// The method that makes log writes durable.
     pub fn durability(&self) -> Durability {
         self.folders[0].durability
     }
 
-    /// Wakes the thread that sleeps in [`Disk::wait`].
+    /// Returns a handle with which another thread can wake the thread that sleeps in [`Disk::wait`].
     pub fn doorbell(&self) -> Doorbell {
         Doorbell(Arc::clone(&self.bell))
     }
@@ -527,7 +528,7 @@ impl Ring {
         }
     }
 
-    /// Whether durable writes to this file need an fdatasync by this thread.
+    /// Whether this thread must call fdatasync after a write to make the write to this file durable.
     fn syncs_itself(&self, file: FileId) -> bool {
         self.folders[self.file(file).folder].durability == Durability::WriteThenSync
     }

@@ -34,7 +34,7 @@ impl Scratch {
         Ok(Self { file: options.open(folder)?, written: 0, read: 0 })
     }
 
-    /// Appends all of `bytes` or nothing. Also fails if free space is low.
+    /// Appends all of `bytes`, or nothing if an error occurs. Low free space on the file system counts as an error.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         let end = self.written + bytes.len() as u64;
         let is_look_due = self.written == 0 || self.written / LOOK_EVERY != end / LOOK_EVERY;

@@ -46,7 +46,8 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// Adopts a connection on this executor. Sets TCP_NODELAY, so that small responses are sent immediately.
+    /// Takes over an accepted connection for use on this executor. Sets TCP_NODELAY, so that small responses are sent
+    /// immediately.
     ///
     /// # Panics
     /// If called outside an executor.
@@ -181,7 +182,8 @@ impl Stream {
 
     fn fd(&self) -> BorrowedFd<'_> {
         let fd = self.stream.borrow().as_raw_fd();
-        // SAFETY: the stream owns the descriptor and lives as long as `self`, which is borrowed for as long as the result.
+        // SAFETY: the stream owns the descriptor and lives as long as `self`. The result borrows `self`, so it cannot
+        // outlive the descriptor.
         unsafe { BorrowedFd::borrow_raw(fd) }
     }
 }

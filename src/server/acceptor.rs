@@ -44,7 +44,7 @@ const LONG: Duration = Duration::from_secs(24 * 60 * 60);
 /// corresponding port keeps its current address.
 #[derive(Clone, Debug)]
 pub(super) struct ClientPlaces {
-    /// The plaintext address.
+    /// The address of the client port without TLS.
     pub(super) client: Option<HostPort>,
     /// The TLS address.
     pub(super) secure_client: Option<HostPort>,
@@ -63,7 +63,7 @@ pub(super) struct Doorman {
 
 struct OpenDoor {
     door: Door,
-    /// A weak reference, because the accepting task must be the only owner. The listener is then dropped when the
+    /// A weak reference. The accepting task must be the listener's only owner, so that the listener is dropped when the
     /// server stops.
     listener: Weak<Listener>,
     close: Rc<Signal>,
@@ -191,7 +191,7 @@ fn is_same(one: SocketAddr, other: SocketAddr) -> bool {
 /// Limits on concurrent connections; 0: no limit.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
-    /// From one address (`maxClientCnxns`).
+    /// The limit on connections from one address (`maxClientCnxns`).
     pub(super) per_address: u32,
     /// The limit on connections from all addresses together (`maxCnxns`).
     pub(super) total: u32,
@@ -207,9 +207,9 @@ impl Limits {
     }
 }
 
-/// Guard for a connection that counts towards the connection limits but has not reached its shard yet. If the port
-/// moves at that moment, the accepting task is dropped together with the connection. This guard then removes the
-/// connection from the counts.
+/// Guard for a connection that counts towards the connection limits but has not reached its shard yet. If the client
+/// port's address changes at that moment, the accepting task is dropped together with the connection. This guard then
+/// removes the connection from the counts.
 struct Counted<'a> {
     shared: &'a SharedCounts,
     shard: u8,
@@ -325,7 +325,7 @@ mod tests {
             self.doorman.move_to(&place, false).await
         }
 
-        /// Returns whether the port is open. If it is, also checks that a connection reaches the shard.
+        /// Returns whether the port accepts a connection and that connection reaches the shard.
         async fn serves(&mut self, host: [u8; 4]) -> bool {
             let Ok(_client) = Stream::connect((host, self.port).into(), LIMIT).await else { return false };
             let mut told = Vec::new();

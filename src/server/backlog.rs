@@ -135,7 +135,7 @@ mod tests {
                     backlog.send_all().expect("received");
                 }
             });
-            // With a file, the whole stream is produced before the receiver reads anything.
+            // With a backlog file, the sender must be able to push the whole stream before the receiver reads anything.
             if is_kept {
                 may_read.recv().expect("made");
             }

@@ -42,7 +42,7 @@ impl DiskWatch {
     }
 }
 
-/// Detects disk operations that hang, and runs on the replica's thread. It also decides which slow operations to count
+/// Detects disk operations that hang. It runs on the replica's thread. It also decides which slow operations to count
 /// in the metrics, so that one stall is counted only once.
 #[derive(Debug)]
 pub struct HangWatch {
@@ -97,13 +97,13 @@ pub struct SlowOperations {
     quiet_until: Instant,
     unsaid: u64,
     /// The start and end of the log core's last slow step, kept until `settled` reports it. If a slow log write
-    /// completes first, only that write is reported and this field is cleared. The same disk stall explains both
-    /// delays.
+    /// completes before that, this field is cleared and only the write is reported, because the same disk stall caused
+    /// both delays.
     step: Option<Range<Instant>>,
 }
 
 impl SlowOperations {
-    /// An operation is slow if it takes longer than `threshold`.
+    /// Creates a monitor that treats an operation as slow if it takes longer than `threshold`.
     pub fn new(threshold: Duration) -> Self {
         Self { threshold, quiet_until: Instant::default(), unsaid: 0, step: None }
     }

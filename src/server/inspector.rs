@@ -33,7 +33,7 @@ pub enum Unavailable {
     /// The server's threads do not respond in time.
     #[error("the server is overloaded or stuck")]
     Unresponsive,
-    /// Building the response could exhaust the memory (see [`Gathering::is_too_large`]).
+    /// The server is shutting down or has stopped.
     #[error("the server is shutting down")]
     Stopping,
     /// Building the response could exhaust the memory (see [`Gathering::is_too_large`]).

@@ -124,7 +124,7 @@ fn send_state(folder: &Path, mut state: SnapWriter, pieces: &Sender<Piece>) {
             is_more = state.fill(&mut bytes, STATE_PIECE_BYTES);
             backlog.push(bytes)?;
         }
-        // Release the version, so that it no longer keeps overwritten data in memory.
+        // Release the tree version now, because it keeps overwritten data in memory.
         drop(state);
         backlog.send_all()
     };

@@ -95,7 +95,7 @@ pub(super) fn run(
         {
             reporter.send(LogMessage::SlowDisk(span));
         }
-        // Pause only if the inbox is empty. A batch that is already there would not interrupt the pause.
+        // Pause only if the inbox is empty. A batch that is already queued would not wake this thread from the pause.
         if core.is_quiet()
             && inbox.is_empty()
             && let Some(rest) = core.rest()

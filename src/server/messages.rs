@@ -11,7 +11,7 @@ use crate::time::Instant;
 
 /// A message to the replica.
 pub(super) enum ToReplicaInbox {
-    /// From a shard.
+    /// A batch of messages from a shard.
     Shard(ShardBatch),
     /// From the log thread.
     Log(LogMessage),

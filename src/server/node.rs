@@ -362,8 +362,8 @@ fn spawn_executors(
             let inbox = (to_shards[usize::from(number)].clone(), inbox);
             let shard = shard::run(number, shard_options, shared, (standing, version), inbox, to_replica);
             match replica {
-                // Run both in one task. Otherwise the shard's exit could drop the replica before the replica has
-                // notified the other threads.
+                // Run the replica and the shard in one task. Otherwise the shard's exit could drop the replica before
+                // the replica has notified the other threads.
                 Some(replica) => drop(zip(replica(), shard).await),
                 None => shard.await,
             }
@@ -383,7 +383,8 @@ impl Server {
         Self::start_hosted(options, Hosting::Dedicated)
     }
 
-    /// Like [`Server::start`], for a server that may share its process.
+    /// Like [`Server::start`], but `hosting` says whether the server has its own process or is embedded in another
+    /// program.
     pub(super) fn start_hosted(mut options: Options, hosting: Hosting) -> Result<Self, StartError> {
         if let Err(error) = limits::raise_open_files() {
             tracing::warn!(target: "server", %error, "cannot raise the open file limit");

@@ -28,11 +28,11 @@ pub struct Options {
     pub listen: Option<SocketAddr>,
     /// Where clients connect by TLS (`secureClientPort`); needs [`ShardOptions::tls`].
     pub secure_listen: Option<SocketAddr>,
-    /// Connections that may wait to be accepted.
+    /// The maximum number of connections that may wait to be accepted.
     pub listen_backlog: u32,
     /// Where snapshots are kept.
     pub snapshot_folder: PathBuf,
-    /// Where the log is kept. This may be the snapshot folder.
+    /// The folder for the log. It may be the same as the snapshot folder.
     pub log_folder: PathBuf,
     /// A random number that becomes the log's id if the folder is empty and a new log is created.
     pub log_id: u64,
@@ -46,7 +46,7 @@ pub struct Options {
     pub session_keys: bool,
     /// Assignment of threads to cores.
     pub cores: Cores,
-    /// Connections from one address (`maxClientCnxns`); 0: no limit.
+    /// Maximum number of client connections from one address (`maxClientCnxns`). 0 means no limit.
     pub connections_per_address_max: u32,
     /// Maximum number of client connections in total (`maxCnxns`). 0 means no limit.
     pub connections_max: u32,
@@ -66,7 +66,7 @@ pub struct Options {
     pub ensemble: Option<EnsembleOptions>,
     /// Receives the records of the audit log; `None`: no auditing.
     pub audit: Option<Arc<audit::Queue>>,
-    /// Makes the n-th disk write or sync fail. Only for tests that run real processes.
+    /// An injected fault that makes a chosen disk write or sync fail. Only for tests that run real processes.
     pub fault: Option<crate::rt::faulty::Fault>,
 }
 
@@ -141,14 +141,16 @@ pub struct EnsembleOptions {
     pub replica: replica::EnsembleOptions,
     /// Connections to the other servers.
     pub peers: PeerOptions,
-    /// Stores changed configurations. With `None`, a restart uses the initial configuration.
+    /// Saves the configuration whenever it changes. If this is `None`, a restarted server uses its initial
+    /// configuration again.
     pub config_store: Option<Arc<dyn ConfigStore>>,
 }
 
 /// Stores the ensemble's configurations. Called on the log thread, so a configuration is durable before any later log
 /// record.
 pub trait ConfigStore: fmt::Debug + Send + Sync {
-    /// Durably saves the committed configuration and a newer proposed one, if any.
+    /// Durably saves the `committed` configuration. Also saves `last_seen`, a newer proposed configuration, if there is
+    /// one.
     ///
     /// # Errors
     /// A message for the operator that says what could not be written and why. After an error, the server does not
@@ -212,7 +214,8 @@ pub struct PeerOptions {
     pub connect_timeout: Duration,
     /// How long a peer may take to identify itself on the election port (`quorumCnxnTimeoutMs`).
     pub handshake_timeout: Duration,
-    /// How long all attempts to connect to the leader may take together (`connectToLearnerMasterLimit`, `initLimit`).
+    /// The total time allowed for all attempts to connect to the leader. It comes from `connectToLearnerMasterLimit`,
+    /// or from `initLimit` if that setting is 0.
     pub dial_budget: Duration,
     /// Delay between two attempts to connect to the leader (`leaderConnectDelayDuringRetryMs`).
     pub dial_pause: Duration,
@@ -295,8 +298,8 @@ pub struct Cores {
 pub struct ShardOptions {
     /// Maximum request size in bytes (`jute.maxbuffer`).
     pub frame_bytes_max: usize,
-    /// Bytes of requests per shard that may wait for the disk. Beyond this limit, the shard stops reading from
-    /// connections that would add more.
+    /// The maximum total size of a shard's requests that wait for the disk, in bytes. Beyond this limit, the shard
+    /// stops reading from connections that would add more.
     pub queued_bytes_max: usize,
     /// Each shard's share of a server-wide memory limit, in bytes. The limit covers unsent responses, unsent events and
     /// incomplete requests. A shard may exceed its share as long as the whole server stays within the limit. If both
@@ -309,8 +312,8 @@ pub struct ShardOptions {
     pub hash_seed: u64,
     /// Authentication and access control.
     pub auth: pipeline::auth::Options,
-    /// A client must authenticate with one of these schemes before other requests (`enforce.auth.schemes`). Empty: not
-    /// enforced.
+    /// A client must authenticate with one of these schemes before it sends other requests (`enforce.auth.schemes`). If
+    /// the set is empty, no authentication is required.
     pub enforced_schemes: BTreeSet<String>,
     /// SASL for clients. With `None`, a SASL request succeeds without authenticating the client.
     pub sasl: Option<SaslOptions>,
@@ -358,7 +361,7 @@ pub struct TlsOptions {
     pub port_unification: bool,
     /// Maximum number of concurrent handshakes. Further connections are closed.
     pub handshakes_max: u32,
-    /// How long a handshake may take.
+    /// The time limit for a TLS handshake.
     pub handshake_timeout: Duration,
 }
 

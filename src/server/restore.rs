@@ -39,7 +39,7 @@ pub enum RestoreError {
     /// The upload failed, or the file cannot be written or read.
     #[error("cannot transfer the snapshot: {0}")]
     Io(#[from] io::Error),
-    /// The tree might not fit into memory.
+    /// The snapshot is so large that its tree might not fit into memory.
     #[error("the snapshot exceeds {0} bytes, a quarter of the server's free memory")]
     TooLarge(u64),
     /// The data folder cannot be opened.

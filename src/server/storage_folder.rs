@@ -40,7 +40,8 @@ pub(super) struct Recovered {
     pub(super) transactions: u64,
     /// Size of the loaded snapshot in bytes.
     pub(super) snapshot_len: u64,
-    /// How long it took to read the snapshot, and how long the rest of the recovery took.
+    /// `snapshot_took` is the time spent reading the snapshot. `log_took` is the time spent on the rest of the
+    /// recovery.
     pub(super) snapshot_took: Duration,
     pub(super) log_took: Duration,
 }

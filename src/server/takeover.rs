@@ -54,7 +54,7 @@ pub struct Judged {
     /// Which folder to use. If this server's own folder was chosen, that choice has already been saved in its `origin`
     /// file.
     pub decision: Decision,
-    /// The summary of Apache's folder.
+    /// A summary of Apache's data folder: its epochs, its newest snapshot and the end of its log.
     pub apache: Standing,
     /// Where the transaction history in this server's own folder ends. `None` if that folder has no data or was not
     /// read.
@@ -66,7 +66,7 @@ impl ApacheFolders {
         [ReadOnlyFolder::perhaps(&self.snapshots), ReadOnlyFolder::perhaps(&self.logs)]
     }
 
-    /// Summarizes the folders. Returns `None` if they have no data.
+    /// Summarizes the data in Apache's snapshot and log folders. Returns `None` if they have no data.
     ///
     /// # Errors
     /// If a file is unreadable or in the wrong folder, for example after a change of `dataLogDir`.
@@ -137,7 +137,7 @@ fn own_end(disk: &mut dyn crate::storage::disk::Disk, options: &Options) -> Resu
     Ok(Some(OwnEnd { zxid: log.tail.end.zxid, epochs, time_ms: history.last().and_then(time) }))
 }
 
-/// Saves the operator's decision to use our folder.
+/// Saves the operator's decision to use this server's own data folder instead of Apache's.
 ///
 /// # Errors
 /// If the disk fails.

@@ -19,8 +19,8 @@ use crate::time::Instant;
 const LATE_TICKS: u32 = 2;
 const LATE_MIN: Duration = Duration::from_secs(2);
 
-/// A thread must make no progress for at least this many ticks to count as stuck. The value equals the default maximum
-/// session timeout. Such sessions have timed out by then, so restarting the server does no further harm.
+/// A thread counts as stuck only after this many ticks without progress. The value equals the default maximum session
+/// timeout. By then the clients' sessions have timed out, so restarting the server does no further harm.
 const STUCK_TICKS: u32 = 20;
 const STUCK_MIN: Duration = Duration::from_secs(5);
 

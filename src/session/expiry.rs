@@ -17,7 +17,8 @@ use crate::time::Instant;
 pub(super) struct ExpiryQueue {
     tick_ms: u64,
     buckets: BTreeMap<u64, Vec<SessionId>>,
-    /// The sessions of the most recently ended bucket that `pop_due` has not returned yet, each with the bucket number.
+    /// Sessions that `pop_due` has yet to return, each with its bucket number. They come from the bucket whose deadline
+    /// passed most recently.
     due: VecDeque<(u64, SessionId)>,
 }
 

@@ -56,7 +56,7 @@ impl Journal {
     /// For every session that a transaction after `zxid` changed: the state that the session had at `zxid`.
     pub(super) fn before_all_after(&self, zxid: Zxid) -> BTreeMap<SessionId, Option<Session>> {
         assert!(self.forgotten <= zxid, "the sessions at {zxid} are forgotten: {} is committed", self.forgotten);
-        // Iterate backwards, so that the oldest entry of each session wins.
+        // `collect` keeps the last value for each key. Iterate backwards, so that it keeps each session's oldest entry.
         self.entries.iter().rev().take_while(|entry| entry.zxid > zxid).map(|entry| (entry.id, entry.before)).collect()
     }
 }

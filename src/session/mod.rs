@@ -112,8 +112,8 @@ pub struct SessionInfo {
     pub closing: bool,
 }
 
-/// The timeout value that marks a partly closed session. A client never gets this timeout, because its session would
-/// expire at once.
+/// The timeout value that marks a partly closed session. It cannot be mistaken for a real timeout, because a session
+/// with a timeout of 0 would expire at once.
 pub const ENDING_MS: i32 = 0;
 
 /// All sessions that this server knows.
@@ -177,7 +177,7 @@ impl Sessions {
         }
     }
 
-    /// The current mode.
+    /// The table's current mode, which depends on the server's role.
     pub const fn duty(&self) -> Duty {
         self.duty
     }
@@ -256,7 +256,7 @@ impl Sessions {
         self.timeout_ms(id) == Some(ENDING_MS)
     }
 
-    /// Removes a session as part of transaction `zxid`. Returns the connection that owned the session, if any.
+    /// Removes a session as part of transaction `zxid`. Returns the session's owner, if any.
     pub fn close(&mut self, zxid: Zxid, id: SessionId) -> Option<Owner> {
         self.journal(zxid, id);
         self.by_id.remove(&id)?.owner
@@ -515,14 +515,14 @@ impl Sessions {
         None
     }
 
-    /// When to call [`Self::expire`] next. That call may return no session, because a touch may have extended the
-    /// deadline of every session in the bucket that is due.
+    /// When to call [`Self::expire`] next. That call may return no session, because client activity may have extended
+    /// the deadlines of all sessions that were due at that time.
     pub fn next_expiry(&self) -> Option<Instant> {
         self.queue.next_due()
     }
 
-    /// All sessions with their original timeouts, as stored in a snapshot. The order is unspecified, but the same
-    /// history yields the same order.
+    /// All sessions with the timeouts that they were created with. A snapshot stores this list. The order is
+    /// unspecified, but the same history yields the same order.
     pub fn iter(&self) -> impl Iterator<Item = (SessionId, i32)> {
         self.by_id.iter().map(|(id, session)| (*id, session.timeout_ms))
     }

@@ -4,9 +4,10 @@
 //! `java.util.Random` seeded with the id and a constant. Ids are consecutive and appear in the stat of every ephemeral,
 //! so any client can take over and close another's session.
 //!
-//! Therefore the members of an ensemble share a random key ([`SessionKey`]), as long as all of them support it. The id
-//! of a new session encodes the key's generation, and its password is derived from the key and the id. All other
-//! sessions use Apache's password, so sessions from before an upgrade stay valid.
+//! Therefore the members of an ensemble share a random key ([`SessionKey`]), provided that all of them support it.
+//! While a key is active, a new session's password is derived from the key and the session id. That id encodes the
+//! key's generation number. Sessions created without a key use Apache's password, so sessions from before an upgrade
+//! stay valid.
 //!
 //! When a server that does not know the key joins, the leader withdraws the key. Sessions created with the key then
 //! accept both passwords, and their clients receive Apache's password when they next connect. If a key is activated
@@ -31,7 +32,7 @@ pub fn password(session: SessionId) -> Password {
     let mut password = [0; PASSWORD_LEN];
     for word in password.chunks_exact_mut(4) {
         state = state.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT) & MASK;
-        // Java returns the upper 32 of the 48 bits, lowest byte first.
+        // Java's `Random.nextBytes` takes the upper 32 bits of the 48-bit state, and emits the lowest byte first.
         let mut bytes = u32::try_from(state >> 16).expect("48 bits without the lower 16 are 32").to_be_bytes();
         bytes.reverse();
         word.copy_from_slice(&bytes);
@@ -51,7 +52,7 @@ fn is_equal(right: &Password, given: &[u8]) -> bool {
         && given.iter().zip(right).fold(0, |differs, (given, right)| differs | (given ^ right)) == 0
 }
 
-/// Derives and checks session passwords with an optional key.
+/// Derives and checks session passwords. Without a key, it uses Apache's passwords.
 #[derive(Clone, Copy, Debug)]
 pub struct Passwords(pub Option<SessionKey>);
 
@@ -64,8 +65,8 @@ impl Passwords {
         }
     }
 
-    /// Whether `given` is a valid password for the session. After the key is withdrawn, both the password derived from
-    /// the key and Apache's password are valid, because the client may have received either.
+    /// Whether `given` is a valid password for the session. If the leader has withdrawn the key, a session created with
+    /// that key accepts two passwords: the one derived from the key, and Apache's. The client may have received either.
     pub fn accept(self, session: SessionId, given: &[u8]) -> bool {
         match self.0 {
             Some(key) if is_protected_by(&key, session) => is_equal(&keyed_password(&key, session), given),
@@ -87,10 +88,10 @@ fn keyed_password(key: &SessionKey, session: SessionId) -> Password {
     *hash.first_chunk().expect("SHA-256 has more bytes than a password")
 }
 
-/// Marks a session id that encodes a key generation: the two bits below the server id are `01`. In ids without a key
-/// generation, these two bits are part of a timestamp, so they could be `01` by accident. For ids from Apache, that
-/// happens only after nine years of uptime. For ids from earlier releases of this server, it happens only in the year
-/// 2048.
+/// The bit pattern that marks a session id as containing a key generation: the two bits below the server id are `01`.
+/// In ids without a key generation, these two bits are part of a timestamp, so they could be `01` by accident. For ids
+/// from Apache, that happens only after nine years of uptime. For ids from earlier releases of this server, it happens
+/// only in the year 2048.
 const MARK: u64 = 0b01 << 54;
 const MARK_MASK: u64 = 0b11 << 54;
 /// Position of the six generation bits.
@@ -138,7 +139,8 @@ mod tests {
 
     #[test]
     fn zookeeper_server_generate_passwd() {
-        // From `new java.util.Random(id ^ 0xB3415C00L).nextBytes(new byte[16])` under OpenJDK 17.
+        // The expected passwords come from `new java.util.Random(id ^ 0xB3415C00L).nextBytes(new byte[16])` under
+        // OpenJDK 17.
         let cases = [
             (1, "054cc74a37327db215e702e20c73f005"),
             (0x0100_00ab_cdef_0000, "6392a56db477dd0a797bc8b31d917902"),

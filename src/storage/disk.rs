@@ -2,10 +2,10 @@
 //! directory may map to two real directories, one for the log and one for snapshots (see
 //! [`super::is_beside_snapshots`]).
 //!
-//! `rt` implements it with io_uring and O_DIRECT. Tests use a simulated disk that loses, tears and corrupts data. Most
-//! reads and directory operations are rare and block. Writes and slow operations are started with [`Disk::submit`] or
-//! [`Disk::submit_names`] and complete through [`Disk::wait`]. So appends, snapshots and segment preparation can
-//! overlap.
+//! `rt` implements the interface with io_uring and O_DIRECT. Tests use a simulated disk that loses, tears and corrupts
+//! data. Most reads and directory operations are blocking calls, because they are rare. Writes and slow operations are
+//! started with [`Disk::submit`] or [`Disk::submit_names`] and complete through [`Disk::wait`]. So appends, snapshots
+//! and segment preparation can overlap.
 //!
 //! An implementation guarantees only the following:
 //! - Data survives a power failure after the [`Completion`] of a sync, or of a write with `durable: true`.
@@ -83,7 +83,7 @@ pub enum Operation {
     Free {
         /// Byte offset, a multiple of [`BLOCK_LEN`].
         offset: u64,
-        /// The number of bytes to free. The range extends to the end of the data that is still allocated in the file.
+        /// The number of bytes to free. The range ends where the file's allocated blocks end.
         len: u64,
     },
     /// Read the file into `block`, starting at `offset`. Bytes past the end of the file read as zeros.

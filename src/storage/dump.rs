@@ -45,7 +45,7 @@ pub enum LogItem<'a> {
     },
     /// Corrupted data.
     Damaged {
-        /// Byte offset.
+        /// The byte offset of the corrupted data.
         offset: u64,
         /// A description of the problem.
         what: String,
@@ -174,14 +174,14 @@ pub enum SnapshotItem<'a> {
     },
     /// A valid frame begins.
     Frame {
-        /// The frame's byte offset in the segment.
+        /// The frame's byte offset in the snapshot file.
         offset: u64,
         /// The number of records in the frame.
         records: u32,
     },
     /// A record of the frame that the last `Frame` item announced.
     Record(ImageRecord<'a>),
-    /// The footer is valid too, so the snapshot is complete.
+    /// The footer and everything before it are valid, so the snapshot is complete.
     Whole {
         /// Length of the file.
         len: u64,

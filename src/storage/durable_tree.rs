@@ -38,7 +38,7 @@ pub struct DurableTreeOptions {
 }
 
 impl DurableTreeOptions {
-    /// The defaults, with this log id.
+    /// Creates the default options, with `log_id` as the id of the log.
     pub fn new(log_id: u64) -> Self {
         let (core, tree) = (core::Options::default(), tree::Options::default());
         Self { core, tree, snapshot_every: 100_000, log_id }
@@ -134,8 +134,8 @@ pub struct DurableTree {
     clock: Box<dyn FnMut() -> WallTime + Send>,
     snapshot_every: u64,
     since_snapshot: u64,
-    /// The total log space used by all batches so far. It must not exceed `admit_through`, the total that the log core
-    /// has guaranteed.
+    /// The total log space used by all batches so far. It must not exceed `admit_through`, the total space that the log
+    /// core has granted.
     admitted: u64,
     admit_through: u64,
     full: bool,
@@ -261,7 +261,7 @@ impl DurableTree {
     /// Deletes a znode that has no children.
     ///
     /// # Errors
-    /// See [`OperationError`]. Durability is guaranteed only on success.
+    /// See [`OperationError`]. The deletion is guaranteed to be durable only if the call succeeds.
     pub fn delete(&mut self, path: &str) -> Result<(), OperationError> {
         check_path(path)?;
         let (_, stat) = self.get(path)?;
@@ -271,7 +271,7 @@ impl DurableTree {
         self.change(OpCode::DELETE, Txn::Delete { path: path.into() })
     }
 
-    /// The last durable transaction.
+    /// The zxid of the last durable transaction.
     pub fn last_zxid(&self) -> Zxid {
         self.durable
     }
@@ -279,7 +279,7 @@ impl DurableTree {
     /// Starts a snapshot unless one is already in progress, and waits until the snapshot is finished.
     ///
     /// # Errors
-    /// [`OperationError::Failed`]. On a full disk the snapshot is skipped, which loses no data.
+    /// [`OperationError::Failed`]. A full disk is not an error: the snapshot is skipped, and no data is lost.
     pub fn snapshot(&mut self) -> Result<(), OperationError> {
         self.begin_snapshot();
         self.drive(|storage| !storage.core.is_snapshotting())
@@ -298,7 +298,7 @@ impl DurableTree {
     /// Waits for the disk operations that continue in the background after a change, and starts no new ones.
     ///
     /// # Errors
-    /// [`OperationError::Failed`].
+    /// [`OperationError::Failed`] if waiting for the disk fails.
     pub fn finish_io(&mut self) -> Result<(), OperationError> {
         while self.failed.is_none() && !self.core.has_ended() && self.core.has_io_in_flight() {
             self.collect_completions(true)?;
@@ -515,7 +515,7 @@ mod tests {
         disk.fail_sync(1);
         assert!(matches!(storage.create("/b", b"", 0), Err(OperationError::Failed(_))));
         assert!(matches!(storage.create("/c", b"", 0), Err(OperationError::Failed(_))));
-        // No read returns the znode, because it may not be durable.
+        // Reads fail too, so that they cannot return `/b`, which may not be durable.
         assert!(matches!(storage.get("/b"), Err(OperationError::Failed(_))));
         assert!(matches!(storage.children("/"), Err(OperationError::Failed(_))));
         assert!(matches!(storage.create("/b", b"", 0), Err(OperationError::Failed(_))));

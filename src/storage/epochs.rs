@@ -1,8 +1,9 @@
 //! The persistent epochs of an ensemble member, as in Apache's `QuorumPeer`. `accepted` is the highest epoch promised
 //! to a leader, and `current` is the epoch of the local history.
 //!
-//! Every election waits for an epoch to be saved, so saving avoids file system metadata updates. Two one-block files
-//! are created once and overwritten in place, with all data in one sector. A save is reported when both are durable.
+//! Saving an epoch must be fast, because every election waits for it. It therefore avoids file system metadata updates:
+//! two one-block files are created once and overwritten in place, with all data in one sector. A save is reported as
+//! complete when both files are durable.
 //!
 //! A crash between the two writes leaves one old and one new copy. Either value is safe, because the save was not
 //! reported as complete. The greater value is used, because epochs only grow. A corrupted or missing copy is repaired
@@ -46,7 +47,7 @@ use crate::ids::{Epoch, HistoryId, Zxid};
 
 /// Names of the two copies of the epoch file.
 pub const COPY_NAMES: [&str; 2] = ["epochs.1", "epochs.2"];
-/// Apache's name for the file with the highest epoch promised.
+/// Apache's name for the file that stores the highest epoch that this server has accepted.
 pub const ACCEPTED_NAME: &str = "acceptedEpoch";
 /// Apache's name for the file with the epoch of the local history.
 pub const CURRENT_NAME: &str = "currentEpoch";
@@ -88,7 +89,7 @@ pub struct Epochs {
 pub struct EpochChange {
     /// The new value of [`Epochs::accepted`].
     pub accepted: Option<Epoch>,
-    /// See [`Epochs::current`].
+    /// The new value of [`Epochs::current`].
     pub current: Option<Epoch>,
     /// See [`Epochs::in_doubt`].
     pub in_doubt: Option<bool>,
@@ -120,9 +121,9 @@ pub(super) struct Found {
     pub(super) epochs: Epochs,
     /// Whether the epoch files must be written. This is the case if a copy is corrupted, or if an epoch was derived
     /// from the last zxid or from Apache's text files. The files must be written before anything is appended to the
-    /// log. For example, suppose that a new member without epoch files logs a leader's transactions of epoch 5 and
-    /// crashes. Its next start would derive the epochs from the last zxid, and the member would wrongly appear to have
-    /// taken part in epoch 5.
+    /// log. Otherwise a new member could log a leader's transactions of epoch 5 and crash, still without epoch files.
+    /// Its next start would derive the epochs from the last zxid, and the member would wrongly appear to have taken
+    /// part in epoch 5.
     pub(super) is_unsaved: bool,
 }
 
@@ -168,7 +169,7 @@ pub(super) fn read(disk: &mut dyn Disk, last: Zxid) -> Result<Found, StorageErro
 /// the epoch of `last` is used instead.
 ///
 /// # Errors
-/// As for [`read`].
+/// If the epochs contradict each other or the history.
 pub(super) fn of_apache(accepted: Option<Epoch>, current: Option<Epoch>, last: Zxid) -> Result<Epochs, StorageError> {
     let of_history = last.epoch();
     let found = Epochs {
@@ -461,7 +462,8 @@ mod tests {
         assert_eq!(get_u32(&marked.files()[COPY_NAMES[0]], 8), VERSION, "the previous release can read it");
     }
 
-    /// Simulator seed 10014: a server followed a leader in an epoch that the next power failure rolled back.
+    /// Regression test for simulator seed 10014: a server followed a leader before the new epoch was durable on its
+    /// disk. The next power failure then rolled that epoch back.
     #[test]
     fn an_epoch_partly_saved_on_a_full_disk_is_trusted_only_once_durable() {
         let mut half_way = 0;

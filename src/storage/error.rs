@@ -26,9 +26,9 @@ pub enum StorageError {
     Missing {
         /// File name within the data directory.
         file: String,
-        /// The offset at which the required data of the file begins or ends.
+        /// The byte offset in the missing file at which the required data begins or ends.
         offset: u64,
-        /// The evidence that the file existed.
+        /// A description of what shows that the file must have existed.
         what: String,
     },
     /// The files are valid individually, but inconsistent with each other.

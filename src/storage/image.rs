@@ -30,8 +30,8 @@ const NULL_LEN: u32 = u32::MAX;
 
 /// Serializes one version of the tree and its sessions.
 ///
-/// Creating an `ImageSource` takes constant time. The ACLs can be many, so they are collected later, by the thread that
-/// writes the snapshot.
+/// Creating an `ImageSource` takes constant time. There can be many ACLs, so the thread that writes the snapshot
+/// collects them later.
 pub struct ImageSource {
     records: LazyCell<Records, Box<dyn FnOnce() -> Records + Send>>,
     is_foreign: bool,
@@ -174,10 +174,10 @@ pub enum ImageRecord<'a> {
     List {
         /// The number by which the snapshot's znodes refer to this ACL.
         number: u32,
-        /// Its entries.
+        /// The entries of the ACL.
         list: AclList<'a>,
     },
-    /// The znode's data, or `None` if the data is null.
+    /// A znode.
     Znode {
         /// Full path; "/" for the root.
         path: &'a str,

@@ -168,7 +168,7 @@ impl Inode {
         }
     }
 
-    /// The bytes after a power failure.
+    /// Returns the file's contents after a simulated power failure.
     fn after_cut(&self, random: &mut u64) -> Sparse {
         let mut bytes = self.synced.clone();
         // Each unsynced sector survives with probability `odds` / 4, so "none" and "all" are common outcomes.
@@ -311,8 +311,8 @@ impl SimDisk {
         self.device().names_full = names_full;
     }
 
-    /// Sets whether durable writes complete within `submit`, like the short writes that `rt` makes with blocking system
-    /// calls.
+    /// Sets whether durable writes complete before `submit` returns. This simulates the small writes for which `rt`
+    /// uses blocking system calls.
     pub fn set_writes_at_once(&self, writes_at_once: bool) {
         self.device().writes_at_once = writes_at_once;
     }

@@ -8,8 +8,8 @@ use crate::ids::Zxid;
 
 /// A log that was read but not yet repaired. [`super::LogCore::open`] performs the repairs.
 ///
-/// Some repairs concern snapshots and epochs, and cannot be found by reading only the log. So other modules can get
-/// this value only from [`super::recovery::recover`].
+/// Other modules can get this value only from [`super::recovery::recover`], which also checks the snapshots and epochs.
+/// Reading the log alone would miss the repairs that those files need.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnrepairedLog {
     /// A description of the valid part of the log.
@@ -24,8 +24,8 @@ pub struct UnrepairedLog {
 /// The snapshot files that must be renamed or removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SnapshotRepairs {
-    /// The zxid of the leader's snapshot that the log starts from. It is set only if the snapshot's file still has its
-    /// temporary name.
+    /// The zxid of a snapshot from the leader whose file still has its temporary name and must be renamed. The log
+    /// starts from this snapshot.
     pub(super) installed: Option<Zxid>,
     /// Corrupted snapshots that recovery did not need.
     pub(super) damaged: Vec<Zxid>,

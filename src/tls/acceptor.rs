@@ -1,4 +1,4 @@
-//! The server's TLS configuration: keys, trust, protocol versions and cipher suites.
+//! The server's TLS configuration: its private keys, trusted certificates, protocol versions and cipher suites.
 //!
 //! Session resumption is disabled. ZooKeeper connections are long-lived, and this way every handshake verifies the
 //! client's certificate.

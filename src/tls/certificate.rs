@@ -34,7 +34,7 @@ pub struct Certificate<'a> {
     pub key: &'a [u8],
     /// The CA flag of the basic constraints; `None` without that extension.
     pub is_authority: Option<bool>,
-    /// The signature's algorithm, without the tag and length of its sequence.
+    /// The signature's algorithm: the content of its DER sequence, without the tag and length.
     pub signature_algorithm: &'a [u8],
     /// The signature.
     pub signature: &'a [u8],

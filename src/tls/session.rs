@@ -21,8 +21,8 @@ use super::acceptor::{Acceptor, KEY_BLOCKS_MAX};
 use super::certificate::Certificate;
 use super::connector::{self, Connector};
 
-/// The first byte of a TLS handshake (RFC 8446, 5.1: the record type). No four-letter command begins with it, and
-/// neither does the length prefix of a ZooKeeper handshake.
+/// The first byte of a TLS handshake (RFC 8446, 5.1: the record type). It tells TLS apart from plaintext: neither a
+/// four-letter command nor the length prefix of a ZooKeeper handshake begins with this byte.
 pub const TLS_HANDSHAKE: u8 = 0x16;
 
 /// The most plaintext that one record holds (RFC 8446, 5.1).

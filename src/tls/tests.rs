@@ -382,7 +382,8 @@ fn the_key_usage_limit_counts_encrypted_blocks_instead_of_records() {
         server.seal(b"the last answer");
         assert!(server.has_output());
     }
-    // rustls's own limit on records per key must be disabled, or it would end the connection and send nothing more.
+    // rustls's own limit on records per key must be disabled. At that limit, rustls would close the connection without
+    // sending the remaining output.
     let suites = open_acceptor().config().crypto_provider().cipher_suites.clone();
     let limits = suites.iter().filter_map(|suite| match suite {
         SupportedCipherSuite::Tls12(suite) => Some(suite.common.confidentiality_limit),

@@ -23,7 +23,7 @@ use rustls::{
 
 use super::certificate::Certificate;
 
-/// The verifier of client certificates. See the module documentation.
+/// Verifies a peer's certificate against the trust store, by the rules in the module documentation.
 #[derive(Debug)]
 pub struct Trust {
     certificates: Vec<CertificateDer<'static>>,

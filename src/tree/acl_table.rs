@@ -64,7 +64,8 @@ impl AclEntry {
         self.index.names_len()
     }
 
-    /// The sorted ids of a scheme other than `ip`, with their permissions.
+    /// The ids that this ACL lists for `scheme`, in sorted order, each with its permissions. `scheme` must not be `ip`,
+    /// which is indexed separately.
     pub fn names(&self, scheme: &str) -> impl Iterator<Item = (&[u8], Perms)> {
         self.index.names(&self.list, scheme)
     }

@@ -12,7 +12,8 @@ pub const CONTAINER_OWNER: i64 = i64::MIN;
 /// The longest TTL, in milliseconds (about 34 years).
 pub const TTL_MAX_MS: i64 = 0xff_ffff_ffff;
 
-/// The top byte of the owner. With extended types enabled, `0xff` there marks a special znode type, such as TTL.
+/// The top byte of `ephemeralOwner`. If extended types are enabled, `0xff` in this byte marks a special znode type,
+/// such as TTL.
 const EXTENDED_MASK: i64 = 0xff << 56;
 /// The bits of an extended owner that identify its feature. TTL is feature 0.
 const FEATURE_MASK: i64 = 0xffff << 40;
@@ -32,7 +33,7 @@ pub struct OwnerOptions {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(u8)]
 pub enum OwnerKind {
-    /// Persistent (Apache: `VOID`).
+    /// An ordinary persistent znode. Apache calls this type `VOID`.
     Persistent,
     /// A znode that is deleted when its session ends. Apache calls this type `NORMAL`.
     Ephemeral,
@@ -61,7 +62,7 @@ impl OwnerKind {
     }
 }
 
-/// Encodes a TTL as an owner. `None` if the TTL is not in `1..=TTL_MAX_MS`.
+/// Encodes a TTL as an `ephemeralOwner` value. `None` if the TTL is not in `1..=TTL_MAX_MS`.
 pub const fn owner_of_ttl(ttl_ms: i64) -> Option<i64> {
     if 0 < ttl_ms && ttl_ms <= TTL_MAX_MS { Some(EXTENDED_MASK | ttl_ms) } else { None }
 }

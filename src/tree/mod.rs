@@ -4,8 +4,8 @@
 //! [`Change`]s instead of firing watches. [`Tree::create_version`] ends a batch and returns an immutable [`Version`], which any
 //! thread can read for any length of time while the writer continues. A [`View`] gives read access to either.
 //!
-//! All znodes are in one persistent map from path to znode ([`map`]). A version is just a few roots, so it is cheap to
-//! create and shares all unchanged nodes.
+//! All znodes are in one persistent map from path to znode ([`map`]). A version holds only pointers to the roots of a
+//! few data structures. It is therefore cheap to create, and shares all unchanged nodes with other versions.
 //!
 //! | module | purpose |
 //! |---|---|

@@ -26,7 +26,7 @@ pub fn limits_path(path: &str) -> String {
     format!("{QUOTA_ROOT}{path}/{LIMITS_NAME}")
 }
 
-/// The path of the znode that holds the usage for `path`.
+/// The path of the znode that records the quota usage of the subtree at `path`.
 pub fn stats_path(path: &str) -> String {
     format!("{QUOTA_ROOT}{path}/{STATS_NAME}")
 }
@@ -84,7 +84,7 @@ impl<'a> StatsTrack<'a> {
         track
     }
 
-    /// Adds a change to the usage.
+    /// Adds `count` znodes and `bytes` bytes to the recorded usage. Either may be negative.
     pub(super) fn add(&mut self, count: i64, bytes: i64) {
         self.count = Some(self.count.unwrap_or(-1).wrapping_add(count));
         self.bytes = Some(self.bytes.unwrap_or(-1).wrapping_add(bytes));

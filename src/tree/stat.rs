@@ -10,7 +10,7 @@ pub struct StatPersisted {
     pub czxid: Zxid,
     /// The zxid of the last change to the znode's data.
     pub mzxid: Zxid,
-    /// When it was created.
+    /// When the znode was created.
     pub ctime: WallTime,
     /// When its data last changed.
     pub mtime: WallTime,

@@ -1,7 +1,7 @@
 //! Keeps the number and the data size of every znode's descendants, so that no request has to count a large subtree.
 //!
-//! Creating a quota needs both numbers immediately, on every member and also during log replay. `getAllChildrenNumber`
-//! needs only the number of descendants.
+//! Creating a quota needs the descendant count and the data size immediately, on every member and also during log
+//! replay. `getAllChildrenNumber` needs only the count.
 //!
 //! A znode's *total* is the number of its descendants together with their data size. The totals are not stored in the
 //! znodes, because each change would then have to copy all ancestors for the next version. Instead, the writer keeps
@@ -148,8 +148,8 @@ impl Subtrees {
             let count = usage.znodes;
             match large.get_mut(heap, &subtree) {
                 _ if !usage.is_large() => _ = large.remove(heap, &subtree),
-                // This count is already correct, so the ancestors' counts are too: either they were updated, or the
-                // changes cancel out.
+                // This count is already correct, so the ancestors need no update for it. Either an earlier call has
+                // updated them, or the changes in this subtree cancel out.
                 Some(known) if known.count == count => return,
                 Some(known) => known.count = count,
                 None => _ = large.insert(heap, Descendants { subtree, count }),
@@ -167,7 +167,7 @@ impl Subtrees {
         }
     }
 
-    /// The usage of the znode at `path`, which is not the root, and of its descendants.
+    /// The combined usage of the znode at `path` and its descendants. `path` must not be the root.
     pub(super) fn usage(&self, view: &View, path: &str) -> Usage {
         let Some(znode) = view.znode(path) else { return Usage::default() };
         let below = self.totals.get(znode.children.subtree().index()).copied().unwrap_or_default();

@@ -21,11 +21,11 @@ impl View {
     /// Returns the data that would be lost if `other` replaced this state. Returns `None` if `other` could be a later
     /// state of the same history.
     ///
-    /// A znode is identified by its path, czxid and ctime. In a later state of the same history, each znode of this
-    /// state either still exists and is at least as new, or has been deleted. A deletion must show in the parent's
-    /// pzxid, which must then be newer than this state. If none of the znodes exists in `other`, nothing proves a
-    /// common history, and this also counts as a loss. Ephemerals are ignored because they end with their sessions.
-    /// Runs in time linear in the number of znodes.
+    /// A znode is identified by its path, czxid and ctime. In a later state of the same history, each znode of `self`
+    /// either still exists and is at least as new, or has been deleted. If it has been deleted, its parent's pzxid must
+    /// be higher than the zxid of `self`. If none of the znodes exists in `other`, nothing proves a common history, so
+    /// that also counts as a loss. Ephemerals are ignored because they end with their sessions. The run time is linear
+    /// in the number of znodes.
     pub fn loss_by(&self, other: &Self) -> Option<Loss> {
         let (mut znodes, mut survivors, mut oldest) = (0, 0, i64::MAX);
         let (mut first, mut lost) = (None, None);

@@ -20,9 +20,9 @@ pub struct View {
     pub(super) containers: Map<Listed>,
     pub(super) ttls: Map<Listed>,
     pub(super) acls: AclTable,
-    /// The number of descendants in each [large](super::subtrees::LARGE) subtree.
+    /// The znodes that have a quota.
     pub(super) quotas: Map<Listed>,
-    /// The counts of the [large](super::subtrees::LARGE) subtrees.
+    /// The number of descendants in each [large](super::subtrees::LARGE) subtree.
     pub(super) large: Map<Descendants>,
     pub(super) zxid: Zxid,
     pub(super) digest: u64,
@@ -70,7 +70,7 @@ impl View {
         self.zxid
     }
 
-    /// The sum of all znodes' digests; zero where digests are switched off.
+    /// The sum of all znodes' digests, or zero if digests are disabled.
     pub fn digest(&self) -> u64 {
         self.digest
     }
@@ -96,7 +96,8 @@ impl View {
         self.nodes.get(self.seed, path)
     }
 
-    /// Prefetches the first [`AHEAD_MAX`] paths for [`View::znode`]. The paths need not exist or be valid.
+    /// Prefetches memory to speed up later calls to [`View::znode`] for the first [`AHEAD_MAX`] of `paths`. The paths
+    /// need not exist or be valid.
     pub fn look_ahead(&self, paths: &[&[u8]]) {
         let mut hashes = [0; AHEAD_MAX];
         for (hash, path) in hashes.iter_mut().zip(paths) {
@@ -227,7 +228,8 @@ struct Pinned {
 }
 
 impl Version {
-    /// Combines a view with the pin that keeps its nodes alive. `view` and `pin` must refer to the same version.
+    /// Creates a version from a view and a `Pin`, the guard that keeps the view's nodes from being freed. Both must
+    /// refer to the same state of the tree.
     pub(super) fn new(view: View, pin: Pin) -> Self {
         Self(Arc::new(Pinned { view, pin }))
     }
@@ -300,7 +302,7 @@ impl Walk {
 /// It first visits the znodes with children, shortest path first. It then visits the rest like [`Walk`], releasing
 /// memory as it goes. The first call scans all znodes to find the parents.
 pub struct Descent {
-    /// The parents not yet visited, in reverse order. `None` before the first visit.
+    /// The znodes with children that are not visited yet, in reverse order. `None` before the first call to `visit`.
     parents: Option<Vec<SharedStr>>,
     rest: Walk,
 }
@@ -314,7 +316,8 @@ impl Descent {
     /// Passes znodes to `visit` until it returns false or none remain. The next call resumes after the last visited
     /// znode. Returns true when all have been visited.
     pub fn visit(&mut self, mut visit: impl FnMut(&Znode) -> bool) -> bool {
-        // The root counts as a parent even without children.
+        // Parents are visited first. Count the root as a parent even if it has no children, so that it always comes
+        // first.
         let is_parent = |znode: &Znode| znode.num_children() > 0 || &*znode.path == "/";
         let view: &View = &self.rest.version;
         let parents = self.parents.get_or_insert_with(|| {

@@ -29,9 +29,9 @@ use crate::wire::stat::Stat;
 use crate::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
 use crate::wire::watch_event::EventType;
 
-/// The base number of map nodes that the tree may examine when it frees memory at the end of a batch. The tree examines
-/// nodes that edits have replaced, and frees those that no version needs. If the batch has replaced `n` nodes, the tree
-/// examines at most `RECLAIM_MIN + 2 * n`. Examining `RECLAIM_MIN` nodes takes about 0.1 ms.
+/// Limits the work of freeing memory at the end of a batch. The tree examines the map nodes that edits have replaced,
+/// and frees those that no version needs. If the batch has replaced `n` nodes, the tree examines at most `RECLAIM_MIN +
+/// 2 * n`. Examining `RECLAIM_MIN` nodes takes about 0.1 ms.
 const RECLAIM_MIN: usize = 1024;
 
 const ROOT: &str = "/";
@@ -82,8 +82,8 @@ pub struct AppliedSub {
     pub op: OpCode,
     /// OK, or the reason why the operation failed. See `err` in [`Applied`].
     pub err: ErrorCode,
-    /// The znode's resulting stat, as in [`Applied`]. Here it is also set for a plain create, because the client may
-    /// have sent create2, whose reply includes the stat.
+    /// The znode's resulting stat, as in [`Applied`]. In a multi it is also set for a plain create, because the client
+    /// may have sent create2, whose reply includes the stat.
     pub stat: Option<Stat>,
 }
 
@@ -107,13 +107,15 @@ pub struct Change {
     pub path: SharedStr,
     /// The transaction that caused the change.
     pub zxid: Zxid,
-    /// The ACL that must grant READ to the watcher: the znode's own, or the parent's for a change of children.
+    /// The ACL that must grant READ permission to a watcher before it receives the event. It is the znode's own ACL, or
+    /// the parent's ACL for a change of children.
     pub acl: Arc<AclEntry>,
     /// The watches to trigger.
     pub tables: Tables,
     /// Bytes of data that a create or setData wrote, or 0 for other operations. Used for metrics.
     pub data_len: u32,
-    /// The session whose end deleted this ephemeral znode, for the audit log. Otherwise [`SessionId::NONE`].
+    /// If an ephemeral znode was deleted because its session ended, the id of that session. Otherwise
+    /// [`SessionId::NONE`]. The audit log uses it.
     pub ended_session: SessionId,
 }
 
@@ -147,7 +149,8 @@ impl Tree {
         for path in [ROOT, ZOOKEEPER, QUOTA_ROOT, CONFIG] {
             let acl =
                 if path == CONFIG { tree.acls.intern(&mut tree.head.acls, &AclList::READ_ONLY) } else { AclId::OPEN };
-            // `config` starts with ACL version -1, because Apache sets its ACL with that version after creating it.
+            // The `config` znode starts with ACL version -1, as in Apache, which creates the znode and then sets its
+            // ACL with that version.
             let stat = StatPersisted { aversion: if path == CONFIG { -1 } else { 0 }, ..StatPersisted::default() };
             let znode = Znode::new(path.into(), Some(SharedBytes::from(&b""[..])), acl, stat, &options.node_options());
             assert!(!tree.add(znode), "a new tree has {path} twice");
@@ -220,9 +223,9 @@ impl Tree {
 
     /// Ends a batch and returns a version of the current state.
     ///
-    /// Also frees replaced map nodes that no version needs. To keep up with the writes, the call examines up to
-    /// `RECLAIM_MIN` nodes plus twice the number that this batch has replaced. The limit prevents a long pause when a
-    /// finished snapshot releases very many nodes at once.
+    /// Also frees replaced map nodes that no version needs. One call examines at most `RECLAIM_MIN` nodes plus twice
+    /// the number that this batch has replaced. That is enough to keep up with the writes. The limit prevents a long
+    /// pause when a finished snapshot releases very many nodes at once.
     pub fn create_version(&mut self) -> Version {
         let view = self.head.share();
         let version = Version::new(view, self.heap.cut());
@@ -232,8 +235,8 @@ impl Tree {
         version
     }
 
-    /// Frees unused nodes, examining at most `nodes_max`. Returns true if no work remains. Meant for idle time: under
-    /// load, [`Tree::create_version`] keeps up by itself.
+    /// Frees unused nodes, examining at most `nodes_max`. Returns true if no work remains. Call this when the server is
+    /// idle. Under load, [`Tree::create_version`] frees enough nodes by itself.
     pub fn reclaim(&mut self, nodes_max: usize) -> bool {
         let is_all = self.heap.reclaim_some(nodes_max);
         self.retired_before = self.heap.stats().retired_nodes;
@@ -244,7 +247,7 @@ impl Tree {
     /// number of znodes.
     ///
     /// # Panics
-    /// If the version is not an ancestor of the head.
+    /// If `to` is not an ancestor of the writer's current state.
     pub fn rewind(&mut self, to: &Version) {
         let (pin, was) = (to.pin(), &**to);
         self.subtrees.rewind(&self.head, was);
@@ -327,8 +330,8 @@ impl Tree {
                 };
                 let stat = self.create(create, owner, zxid, time, changes);
                 if header.op == OpCode::CREATE && stat == Err(ErrorCode::NODE_EXISTS) {
-                    // Apache writes snapshots while the tree changes, so one may hold this child with an older state of
-                    // the parent. Update the parent.
+                    // Apache writes snapshots while the tree changes. A snapshot may therefore contain this child, but
+                    // an older state of its parent. Update the parent.
                     self.raise_cversion(&create.path, create.parent_cversion, zxid);
                 }
                 stat.map(Some)
@@ -617,7 +620,8 @@ impl Tree {
         head.digest = head.digest.wrapping_add(parent.digest());
     }
 
-    /// Adds a change to the usage of the nearest enclosing quota.
+    /// Adds `count` znodes and `bytes` bytes to the usage of the nearest quota that covers `path`. Both may be
+    /// negative.
     fn count_usage(&mut self, path: &str, count: i64, bytes: i64) {
         if let Some(subject) = self.head.quota_for(path) {
             let stats_path = stats_path(subject);

@@ -32,7 +32,8 @@ pub struct Znode {
 
 const _: () = assert!(size_of::<Znode>() <= 96);
 
-/// Bit fields: the ACL id in the low bits, the owner kind, and whether the znode is part of the digest.
+/// Packs three values into one word: the ACL id (in the low bits), the owner kind, and whether the znode is part of the
+/// digest.
 #[derive(Clone, Copy, Debug)]
 struct Marks(u32);
 
@@ -130,7 +131,7 @@ impl Znode {
         self.marks = Marks::new(acl, self.kind(), self.marks.is_digested());
     }
 
-    /// Its type, derived from its owner.
+    /// The znode's type, which is derived from its `ephemeralOwner`.
     pub fn kind(&self) -> OwnerKind {
         self.marks.kind()
     }
@@ -140,7 +141,7 @@ impl Znode {
         self.kind() == OwnerKind::Ephemeral
     }
 
-    /// The session that owns it, if it is ephemeral.
+    /// The session that owns this znode, if the znode is ephemeral.
     pub fn owner(&self) -> Option<SessionId> {
         self.is_ephemeral().then_some(SessionId(self.stat.ephemeral_owner))
     }
@@ -192,7 +193,7 @@ impl Znode {
         self.data.as_ref().map_or(0, |data| data.len())
     }
 
-    /// Its contribution to the tree's digest.
+    /// This znode's contribution to the tree's digest.
     pub(super) fn digest(&self) -> u64 {
         // The digest is not cached, because it is cheap: a CRC of 60 bytes, needed only twice per change.
         if self.marks.is_digested() { digest::node_digest(self.prefix_crc, &self.persisted()).into() } else { 0 }
@@ -271,7 +272,8 @@ impl Default for SubtreeId {
     }
 }
 
-/// The names of a znode's children. Boxed, so that the common childless znode needs only one word.
+/// The names of a znode's children. They are boxed, so that this field takes only one word. That saves memory because
+/// most znodes have no children.
 #[derive(Debug, Default)]
 pub(super) struct Children(Option<Box<(Map<ChildName>, SubtreeId)>>);
 
@@ -280,7 +282,8 @@ impl Children {
         Self(Some(Box::new((names, subtree))))
     }
 
-    /// The id of the subtree total that counts these children and their descendants.
+    /// Identifies the entry that holds the count and the data size of these children and their descendants (see
+    /// `subtrees`).
     pub(super) fn subtree(&self) -> SubtreeId {
         self.present().map_or(SubtreeId::NONE, |(_, subtree)| *subtree)
     }
@@ -297,14 +300,14 @@ impl Children {
         is_first
     }
 
-    /// Removes a child's name. Returns the id of the parent's total (the number and size of its descendants), from
-    /// which the caller must still subtract the child. Returns `None` if there is no such child.
+    /// Removes a child's name. Returns the id of the counters that hold the number and size of the parent's
+    /// descendants. The caller must subtract the child from these counters. Returns `None` if there is no such child.
     pub(super) fn unlist(&mut self, heap: &mut Heap, name: &str) -> Option<SubtreeId> {
         let (names, subtree) = self.0.as_deref_mut()?;
         names.remove(heap, name).then_some(*subtree)
     }
 
-    /// See [`Map::share`].
+    /// Returns a second handle to the same child names, without copying them (see [`Map::share`]).
     fn share(&self) -> Self {
         self.present().map_or_else(Self::default, |(names, subtree)| Self::new(names.share(), *subtree))
     }
@@ -411,8 +414,8 @@ pub(super) struct Owner {
 }
 
 impl Clone for Owner {
-    /// Only the map may clone an `Owner`, because the clone shares its map of paths with the original. This is safe
-    /// when the clone replaces the original in the current version.
+    /// Only the map that stores the `Owner` entries may call this, because the clone shares `paths` with the original.
+    /// Sharing is safe when the clone replaces the original in the current version.
     fn clone(&self) -> Self {
         Self { session: self.session, paths: self.paths.share() }
     }

@@ -37,17 +37,18 @@ pub fn positions(mut events: Events) -> impl Iterator<Item = usize> {
 /// burst has fired.
 #[derive(Debug, Default)]
 pub struct Burst {
-    /// All events so far.
+    /// The set of all events collected so far, with one bit per event.
     events: Events,
     touched: Vec<Touched>,
     /// Maps the slot of each touched path to the path's index in `touched`.
     by_slot: HashMap<PathSlot, usize, FixedState>,
     /// For each event in order, the indexes in `touched` of the watched paths that the event concerns.
     log: Vec<usize>,
-    /// For each watcher whose events were [taken](Self::take) before the burst fired: the value of `events` and the
-    /// length of `log` when they were last taken.
+    /// The watchers whose events were [taken](Self::take) before the burst fired. Each entry holds the value of
+    /// `events` and the length of `log` at that watcher's last `take` call.
     early: HashMap<Watcher, (Events, usize), FixedState>,
-    /// Scratch space for the events of each watcher. All zero between calls.
+    /// Scratch space in which the events of each watcher are collected while the burst fires. At other times, all
+    /// entries are zero.
     heard: Vec<Events>,
 }
 
@@ -64,7 +65,7 @@ struct Touched {
     above: Option<usize>,
 }
 
-/// The events that each watch mode receives, on one path or on a run of paths.
+/// The events that each watch mode receives. They belong to one path, or to several paths that have the same watchers.
 #[derive(Clone, Copy, Default)]
 struct ByMode([Events; MODE_BITS as usize]);
 
@@ -94,7 +95,7 @@ impl Touched {
     }
 }
 
-/// The result of a burst.
+/// The watchers to notify of a burst of events, and statistics on the watches that fired.
 #[derive(Debug, Default)]
 pub struct Fired {
     /// Each watcher with the events that it has not taken yet. Every listed watcher has at least one such event.
@@ -107,8 +108,8 @@ pub struct Fired {
 }
 
 impl Fired {
-    /// The number of watchers of the event at position `at`. It includes watchers that took their events before the
-    /// burst ended.
+    /// The number of watchers of the event at position `at`. It includes watchers that received the event early,
+    /// through `Burst::take`.
     pub fn count(&self, at: usize) -> u64 {
         self.digits.iter().rev().fold(0, |count, digit| count << 1 | (digit >> at & 1) as u64)
     }
@@ -203,9 +204,9 @@ impl Burst {
         is_watched
     }
 
-    /// Records `event` for each watched ancestor of `path`. The search in the table stops at the first ancestor that an
-    /// earlier event has reached. That event has already linked the remaining ancestors through `above`, and following
-    /// these links is much faster.
+    /// Records `event` for each watched ancestor of `path`. The search in `table` stops at the first ancestor that is
+    /// also an ancestor of an earlier event's path. From there on, the function follows the `Touched::above` links that
+    /// were set for the earlier event, which is much faster.
     fn add_to_ancestors(&mut self, table: &WatchTable, path: &str, event: Events) {
         let (mut previous, mut known) = (None::<usize>, None);
         for slot in table.paths.above(path) {

@@ -57,7 +57,7 @@ pub enum WatchKind {
     Child,
     /// A persistent watch on a znode's data and children.
     Persistent,
-    /// Persistent, on a znode and all its descendants.
+    /// A persistent watch on a znode and all its descendants.
     PersistentRecursive,
 }
 
@@ -162,18 +162,18 @@ pub struct WatchSummary {
     pub watches: usize,
 }
 
-/// The number of bytes at the start of each path that do not count towards the two limits below. Real paths have a few
-/// hundred bytes at most.
+/// Up to this many bytes of each path do not count towards `LONG_BYTES_MAX` and `ALL_LONG_BYTES_MAX`. Real paths have a
+/// few hundred bytes at most.
 pub const SHORT_PATH_BYTES: usize = 1024;
 
-/// Limits the bytes of long paths that one watcher may watch. Of each path, only the bytes beyond [`SHORT_PATH_BYTES`]
+/// The limit on the total size of one watcher's paths, in bytes. The first [`SHORT_PATH_BYTES`] of each path do not
 /// count. The limit is enough for eight requests of maximum size.
 pub const LONG_BYTES_MAX: usize = 8 << 20;
 
 /// Like `LONG_BYTES_MAX`, but limits the total over all watchers of a table.
 pub const ALL_LONG_BYTES_MAX: usize = 64 << 20;
 
-/// The bytes of a path that count towards the limits.
+/// The number of bytes of `path` that count towards `LONG_BYTES_MAX` and `ALL_LONG_BYTES_MAX`.
 const fn long_bytes(path: &str) -> usize {
     path.len().saturating_sub(SHORT_PATH_BYTES)
 }
@@ -187,8 +187,8 @@ pub struct WatchTable {
     data_watches: usize,
     child_watches: usize,
     recursive_watches: usize,
-    /// The total of the path bytes that count towards the limits, over all watchers. Only the bytes of a path beyond
-    /// `SHORT_PATH_BYTES` count.
+    /// The number of path bytes that count towards the limits, summed over all watchers. The first `SHORT_PATH_BYTES`
+    /// bytes of each path do not count.
     long_bytes: usize,
     /// Each watcher's share of `long_bytes`. Only the few watchers with long paths have an entry.
     long_bytes_of: BTreeMap<Watcher, usize>,
@@ -280,8 +280,8 @@ impl WatchTable {
         true
     }
 
-    /// Whether `watcher` may add a watch on this long path. It may if the path fits within the byte limits, or if it
-    /// already watches the path.
+    /// Whether `watcher` may add a watch on this long path. True if the path fits within the byte limits, or if
+    /// `watcher` already watches the path.
     fn has_room_for(&self, path: &str, watcher: Watcher) -> bool {
         let held = self.long_bytes_of.get(&watcher).copied().unwrap_or(0);
         let has_room =
@@ -292,9 +292,9 @@ impl WatchTable {
     /// Calls `hear` once for each watcher of `event` at `path`, and removes the triggered one-shot watches. Returns the
     /// number of watches that it visited. A [`Burst`] needs fewer visits for many events.
     ///
-    /// As in Apache, the ancestors of `path` are searched for recursive watches only if any exist, and never for
-    /// `NodeChildrenChanged`. The caller checks whether the watcher may read the znode. A one-shot watch is removed
-    /// even if that check fails, as in Apache's `WatchManager`.
+    /// As in Apache, the ancestors of `path` are searched for recursive watches only if the table has any such watches.
+    /// They are never searched for a `NodeChildrenChanged` event. The caller checks whether the watcher may read the
+    /// znode. A one-shot watch is removed even if that check fails, as in Apache's `WatchManager`.
     pub fn fire(&mut self, event: EventType, path: &str, tables: Tables, mut hear: impl FnMut(Watcher)) -> usize {
         debug_assert!(
             matches!(
@@ -405,12 +405,13 @@ impl WatchTable {
         true
     }
 
-    /// The number of watches as `mntr` reports it: the sum of both tables, so a persistent watch counts twice.
+    /// The number of watches as `mntr` reports it: data watches plus child watches. A persistent watch is both, so it
+    /// counts twice.
     pub fn len(&self) -> usize {
         self.data_watches + self.child_watches
     }
 
-    /// The approximate memory of all watches.
+    /// The approximate memory that all watches use, in bytes.
     pub fn bytes(&self) -> usize {
         self.paths.text_bytes() + self.paths.len() * PATH_OVERHEAD_BYTES + self.len() * WATCH_BYTES
     }
@@ -495,7 +496,7 @@ impl WatchTable {
         })
     }
 
-    /// Removes the one-shot watch modes given in `spent` from all watchers of these paths. The paths must have
+    /// Removes the one-shot watch modes in `spent` from all watchers of the paths in `slots`. These paths must have
     /// identical watcher lists, so that one pass serves them all. The caller releases each path that has no watchers
     /// left.
     fn spend(&mut self, slots: &[PathSlot], spent: Modes) {
@@ -503,8 +504,7 @@ impl WatchTable {
         let weight = self.weight_of(slots);
         let mut watchers = std::mem::replace(self.paths.watchers_mut(*first), Watchers::NONE);
         match watchers.common_modes() {
-            // Fast path for the usual case: all watches on these paths are removed, which needs much less work per
-            // watcher.
+            // Fast path for the usual case, in which all watches on these paths are removed.
             Some(modes) if modes & !spent == 0 => {
                 self.count(slots.len() * watchers.words().len(), modes, 0);
                 self.no_longer_watching(weight, watchers.words().map(|word| Watcher(word >> MODE_BITS)));

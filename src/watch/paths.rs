@@ -43,11 +43,11 @@ pub(super) struct Paths {
     hasher: FixedState,
     entries: Vec<Entry>,
     reusable: Vec<PathSlot>,
-    /// The hash index for looking up a path. Its length is a power of two or zero.
+    /// The total length of the paths.
     text_bytes: usize,
     /// The hash table for finding a path in `entries`. The table's length is a power of two or zero.
     index: Vec<IndexEntry>,
-    /// Has an entry for each path that is longer than a [`BLOCK`].
+    /// For each path that is longer than a [`BLOCK`]: the last watched path that was found to be its prefix.
     prefixes: Prefixes,
 }
 
@@ -126,9 +126,10 @@ impl Paths {
         })
     }
 
-    /// Whether the path stored in `slot` equals `ancestor`. `previous` is the slot of the last watched ancestor that
-    /// `above` found, if any. `ancestor` is a prefix of that longer path. If the stored path has the same length and is
-    /// known to be such a prefix too, the bytes need no comparison.
+    /// Whether the path stored in `slot` equals `ancestor`. `previous` is the slot of the watched ancestor that `above`
+    /// found last, if any. The path in `previous` starts with `ancestor`. Suppose that it is also known to start with
+    /// the stored path, and that the stored path is as long as `ancestor`. The two are then equal, and their bytes need
+    /// no comparison.
     #[inline]
     fn is_ancestor(&self, slot: PathSlot, ancestor: &str, previous: Option<PathSlot>) -> bool {
         let stored = self.path(slot);

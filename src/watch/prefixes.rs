@@ -46,8 +46,9 @@ impl Prefixes {
         self.by_slot.remove(&slot);
     }
 
-    /// Whether the path in `shorter` is a prefix of the path in `longer`. If `shorter` is the prefix that is remembered
-    /// for `longer`, returns true at once. Otherwise calls `compare` for the answer, and remembers a positive one.
+    /// Whether the path in slot `shorter` is a prefix of the path in slot `longer`. Each path caches the last prefix
+    /// that was found for it. On a cache hit, this returns true at once. Otherwise it calls `compare` for the answer,
+    /// and caches `shorter` if it is a prefix.
     ///
     /// # Panics
     /// If one of the paths was not [added](Self::add).

@@ -43,7 +43,7 @@ impl Watchers {
         self.find(watcher).map_or(0, |at| self.0.as_slice()[at] & ALL)
     }
 
-    /// Adds modes and returns the previous ones.
+    /// Adds the given watch modes to `watcher`, and returns the modes that it had before.
     pub(super) fn add(&mut self, watcher: Watcher, modes: Modes) -> Modes {
         match self.find(watcher) {
             Ok(at) => {

@@ -21,7 +21,7 @@ impl Perms {
     pub const WRITE: Self = Self(2);
     /// Create children.
     pub const CREATE: Self = Self(4);
-    /// Delete children.
+    /// Permission to delete children.
     pub const DELETE: Self = Self(8);
     /// Permission to set the access control list.
     pub const ADMIN: Self = Self(16);
@@ -121,7 +121,8 @@ impl<'a> Acl<'a> {
     }
 }
 
-/// A list of entries, as the bytes of its jute vector. Well formed by construction.
+/// A list of ACL entries, stored as an encoded jute vector. The constructors guarantee that the encoding is well
+/// formed.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AclList<'a>(Cow<'a, [u8]>);
 

@@ -58,7 +58,7 @@ impl<'a> ConnectRequest<'a> {
 /// wrong.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConnectResponse {
-    /// Always 0 so far.
+    /// The version of the client protocol. All existing releases send 0.
     pub protocol_version: i32,
     /// The session timeout granted, in milliseconds.
     pub timeout_ms: i32,

@@ -2,7 +2,7 @@
 //!
 //! The server that opens the connection (the dialer) sends a [`Hello`], then both sides send frames. The receiver
 //! compares the dialer's id with its own to decide whether the connection stays open (`server::peers`). All input is
-//! untrusted: any bytes yield a value or an error, and lengths are checked before allocating.
+//! untrusted: decoding never panics, and checks lengths before it allocates.
 //!
 //! Decoding is exactly as lenient as Apache's, because peers may run older versions during an upgrade. It accepts a
 //! bare server id as the handshake (3.4), notifications of 28 and 40 bytes, and trailing bytes.
@@ -68,7 +68,7 @@ pub fn is_wildcard(host: &str) -> bool {
     })
 }
 
-/// Which form a handshake has.
+/// The wire format of a handshake.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HelloForm {
     /// Only the server id, as ZooKeeper 3.4 sends it. This server accepts this form but does not send it.
@@ -235,7 +235,7 @@ pub struct Notification {
     pub election_epoch: i64,
     /// The epoch of the candidate's history, or of the established leader.
     pub peer_epoch: i64,
-    /// The version of the format; 0 if there was none.
+    /// The version of the message format, or 0 if the message has no version field or the decoder does not read it.
     pub version: i32,
     /// The text of the sender's configuration (`quorum::Membership::parse_text`). `None` in version 1 and earlier.
     pub config: Option<String>,
@@ -279,12 +279,12 @@ impl Notification {
             // Always UTF-8 (ZOOKEEPER-4787): the platform's charset would garble host names between machines.
             config = Some(String::from_utf8_lossy(text).into_owned());
         }
-        // Checked last, so that a short message is reported as short regardless of its state.
+        // Validate the state last, so that a truncated message is reported as too short even if its state is invalid.
         let state = ServerState::of(state).ok_or(ElectionDecodeError::State(state))?;
         Ok(Self { state, leader, zxid, election_epoch, peer_epoch, version, config })
     }
 
-    /// Appends the payload in version [`NOTIFICATION_VERSION`], regardless of `self.version`.
+    /// Appends the payload. It always uses the format version [`NOTIFICATION_VERSION`], regardless of `self.version`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_i32(self.state.number());
         out.put_i64(self.leader.0);

@@ -12,7 +12,7 @@ macro_rules! codes {
         impl ErrorCode {
             $($(#[$doc])* pub const $name: Self = Self($value);)*
 
-            /// The name as `KeeperException.Code` spells it, or `None` for a number that has none.
+            /// The code's name in Apache's `KeeperException.Code`, or `None` for an unknown code.
             pub const fn name(self) -> Option<&'static str> {
                 match self.0 {
                     $($value => Some($text),)*

@@ -13,7 +13,7 @@ pub struct Xid(pub i32);
 impl Xid {
     /// A watch event, which is not a reply to any request.
     pub const NOTIFICATION: Self = Self(-1);
-    /// A ping.
+    /// The fixed xid of pings.
     pub const PING: Self = Self(-2);
     /// The fixed xid of `auth` requests.
     pub const AUTH: Self = Self(-4);

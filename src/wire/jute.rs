@@ -62,7 +62,7 @@ impl<'a> Reader<'a> {
         Ok(*head)
     }
 
-    /// A byte.
+    /// Reads one byte.
     pub fn u8(&mut self) -> Result<u8, DecodeError> {
         self.array::<1>().map(|[byte]| byte)
     }
@@ -142,7 +142,7 @@ impl<'a> Reader<'a> {
 pub trait Put {
     /// A byte.
     fn put_u8(&mut self, value: u8);
-    /// A boolean.
+    /// Appends a boolean as one byte.
     fn put_bool(&mut self, value: bool) {
         self.put_u8(u8::from(value));
     }
@@ -152,7 +152,7 @@ pub trait Put {
     fn put_i32(&mut self, value: i32) {
         self.put_bytes(&value.to_be_bytes());
     }
-    /// A 64-bit number.
+    /// Appends a 64-bit integer in big-endian order.
     fn put_i64(&mut self, value: i64) {
         self.put_bytes(&value.to_be_bytes());
     }
@@ -173,7 +173,7 @@ pub trait Put {
             }
         }
     }
-    /// A string.
+    /// Appends a string as UTF-8, with its length prefix.
     fn put_ustring(&mut self, string: &str) {
         self.put_len(string.len());
         self.put_bytes(string.as_bytes());

@@ -12,14 +12,14 @@ use super::stat::Stat;
 pub struct MultiHeader {
     /// The type of the record that follows.
     pub op: OpCode,
-    /// In a response: the operation's error code, or 0 for success.
+    /// Whether this header ends the sequence.
     pub done: bool,
     /// In the header of a result: the error code, or 0 on success.
     pub err: i32,
 }
 
 impl MultiHeader {
-    /// The header that ends a sequence.
+    /// The header that ends the list of operations or results.
     pub const END: Self = Self { op: OpCode::ERROR, done: true, err: -1 };
 
     /// Decodes the record.
@@ -42,7 +42,7 @@ pub enum MultiOp<'a> {
     Create(OpCode, CreateRequest<'a>),
     /// A `delete` request: removes a znode.
     Delete(PathVersionRequest<'a>),
-    /// `setData`.
+    /// `setData`: replaces a znode's data.
     SetData(SetDataRequest<'a>),
     /// `check`: verifies a znode's version.
     Check(PathVersionRequest<'a>),

@@ -322,8 +322,8 @@ pub fn moved_to_bytes(sessions: &[SessionId]) -> Bytes {
     out.into()
 }
 
-/// Builds the leader's refusal of a REVALIDATE. It is for a session that is alive, but that the requesting learner may
-/// not serve. The refusal is sent in a PING, as two entries in the list for [`moved_to_bytes`]: the session's id, then
+/// Builds the leader's refusal of a REVALIDATE for a live session that the requesting learner may not serve. The
+/// refusal is sent in a PING, as two entries in the list for [`moved_to_bytes`]: the session's id, then
 /// [`SessionId::NONE`]. Learners of earlier releases do not know this form, and treat the session as moved.
 pub const fn withheld(session: SessionId) -> [SessionId; 2] {
     [session, SessionId::NONE]
@@ -419,7 +419,7 @@ impl PacketReader {
         self.unread.split().freeze()
     }
 
-    /// The next packet; `None` until more bytes come.
+    /// Returns the next packet, or `None` if it has not arrived completely yet.
     ///
     /// # Errors
     /// If a length field is negative or too large.
@@ -539,8 +539,8 @@ impl Skim {
 #[derive(Debug)]
 struct Oversized {
     head: QuorumPacket,
-    /// How far the identities have been skipped. The offset `skim.next` is relative to the start of
-    /// `PacketReader::unread`. The packet's header and data have already been removed from that buffer.
+    /// The progress of skipping the identities. The offset `skim.next` is relative to the start of
+    /// `PacketReader::unread`, which no longer holds the packet's header and data.
     skim: Skim,
 }
 

@@ -10,7 +10,7 @@ use super::jute::{DecodeError, Put, Reader};
 use super::op::OpCode;
 use crate::ids::Zxid;
 
-/// `create`, `create2`, `createContainer` and `createTTL`, whose records differ only in the last field.
+/// The request of `create`, `create2`, `createContainer` and `createTTL`. Only `createTTL` encodes the field `ttl_ms`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CreateRequest<'a> {
     /// The path. For a sequential znode, the sequence number is appended to it.
@@ -62,7 +62,7 @@ impl<'a> CreateRequest<'a> {
 /// `delete` and `check`: a path and the version it must have (-1: any).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PathVersionRequest<'a> {
-    /// The znode's expected version, or -1 for any version.
+    /// The znode's path.
     pub path: Cow<'a, str>,
     /// The znode's expected version, or -1 for any version.
     pub version: i32,
@@ -111,7 +111,7 @@ impl<'a> SetDataRequest<'a> {
 pub struct SetAclRequest<'a> {
     /// The znode's path.
     pub path: Cow<'a, str>,
-    /// The expected version of the znode's ACL (`aversion`), or -1 for any version.
+    /// The new access control list.
     pub acl: AclList<'a>,
     /// The expected version of the znode's ACL (`aversion`), or -1 for any version.
     pub version: i32,
@@ -131,7 +131,7 @@ impl<'a> SetAclRequest<'a> {
     }
 }
 
-/// `exists`, `getData`, `getChildren` and `getChildren2`: a path and whether to leave a watch.
+/// The body of `exists`, `getData`, `getChildren` and `getChildren2`: a path and whether to set a watch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PathWatchRequest<'a> {
     /// The znode's path.
@@ -259,7 +259,7 @@ impl<'a> ReconfigRequest<'a> {
 /// The body of an `auth` request, with which a client presents credentials for its connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AuthRequest<'a> {
-    /// Unused.
+    /// The packet's type field. The protocol includes it, but the server ignores its value.
     pub kind: i32,
     /// The authentication scheme, such as "digest".
     pub scheme: Cow<'a, str>,

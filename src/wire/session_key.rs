@@ -102,7 +102,7 @@ impl SessionKey {
 
     /// Appends the key to a `createSession` or error record that begins at offset `start` of `record`.
     pub fn append_to(self, record: &mut Vec<u8>, start: usize) {
-        // If the record has no digest, pad it with zeros. They decode as digest version 0, which means "no digest".
+        // If the record has no digest, fill the digest's place with zeros. They decode as version 0: "no digest".
         record.resize(start + OFFSET, 0);
         record.extend_from_slice(&self.to_bytes());
     }
@@ -131,9 +131,9 @@ impl SessionKey {
 impl KeyChange {
     /// The key change in a transaction record. Returns `None` for nearly all records.
     ///
-    /// When an Apache leader sends an error transaction to a learner, it drops the trailing bytes, which hold the key.
-    /// A transaction that withdraws the key still takes effect on that learner, because its error code alone identifies
-    /// it.
+    /// An Apache leader drops the trailing bytes of an error transaction that it sends to a learner. These bytes hold
+    /// the key. A withdrawal of the key still takes effect on that learner, because the error code alone identifies a
+    /// withdrawal.
     pub fn of_record(record: &[u8]) -> Option<Self> {
         let number = |at: usize| Some(i32::from_be_bytes(*record.get(at..)?.first_chunk()?));
         let carried = || record.get(OFFSET..).and_then(SessionKey::from_bytes).map(Self::Set);
@@ -149,7 +149,8 @@ impl KeyChange {
     }
 }
 
-/// The key status that a server announces in the leader-learner handshake.
+/// Whether a server supports and uses a session password key. The server announces this in the leader-learner
+/// handshake.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum KeyUse {
     /// The server cannot use a key, because it is an Apache server, runs an earlier release, or has keys disabled in
@@ -161,7 +162,7 @@ pub enum KeyUse {
     InUse,
 }
 
-/// The tag that precedes the [`KeyUse`] byte.
+/// The tag that shows that the sender supports session password keys. The [`KeyUse`] byte follows it.
 const ABLE: &[u8] = b"key1";
 
 impl KeyUse {

@@ -12,7 +12,7 @@ use crate::time::WallTime;
 pub struct Stat {
     /// The zxid of the transaction that created the znode.
     pub czxid: Zxid,
-    /// The transaction that last changed its data.
+    /// The zxid of the transaction that last changed the znode's data.
     pub mzxid: Zxid,
     /// When it was created.
     pub ctime: WallTime,

@@ -32,7 +32,7 @@ impl TxnHeader {
     /// Encoded length in bytes.
     pub const LEN: usize = 32;
 
-    /// Decodes the record.
+    /// Decodes the header.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self {
             session: SessionId(reader.i64()?),
@@ -87,7 +87,7 @@ pub struct CreateTxn<'a> {
 pub enum Txn<'a> {
     /// A session begins.
     CreateSession {
-        /// Its timeout.
+        /// The session's timeout in milliseconds.
         timeout_ms: i32,
     },
     /// A session ends, and its ephemeral znodes are deleted.
@@ -141,7 +141,7 @@ pub enum Txn<'a> {
 pub struct SubTxn<'a> {
     /// The operation's type. In a failed multi, every operation has the type [`OpCode::ERROR`].
     pub op: OpCode,
-    /// The body. Never a multi.
+    /// The operation's transaction body. It is never a multi.
     pub txn: Txn<'a>,
 }
 

@@ -57,7 +57,7 @@ pub enum KeeperState {
 /// An event as clients read it (`WatcherEvent`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct WatcherEvent<'a> {
-    /// [`EventType`] by number.
+    /// The numeric value of an [`EventType`].
     pub event: i32,
     /// The numeric value of a [`KeeperState`].
     pub state: i32,

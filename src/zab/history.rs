@@ -33,8 +33,9 @@ pub struct HistoryOptions {
 
 impl Default for HistoryOptions {
     fn default() -> Self {
-        // The byte limit should nearly always apply before the count limit. So the count is high: a busy server writes
-        // 100,000 small records per second. Each record costs 40 bytes of memory in addition to its data.
+        // The byte limit should nearly always be reached before the count limit. The count limit is therefore high,
+        // since a busy server writes 100,000 small records per second. Each record costs 40 bytes of memory in addition
+        // to its data.
         Self { bytes_max: 64 << 20, count_max: 500_000, count_min: 500, piece_bytes: 4 << 20 }
     }
 }

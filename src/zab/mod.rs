@@ -115,12 +115,12 @@ fn next_action<T>(actions: &mut VecDeque<T>) -> Option<T> {
 /// How a leader treats servers that are in no configuration. They never vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Strangers {
-    /// The leader rejects them.
+    /// The leader rejects strangers.
     Refused,
     /// Strangers may follow, because a new server must follow the leader before a reconfiguration can add it. The
     /// leader does not trust what strangers report about their clients.
     Joining,
-    /// They may follow, and the leader trusts them almost as much as members.
+    /// Strangers may follow, and the leader trusts them almost as much as members.
     Accepted,
 }
 
@@ -153,10 +153,10 @@ pub struct Options {
     pub strangers: Strangers,
     /// `zookeeper.forceSnapshotSync` of a leader: always send a snapshot.
     pub force_snapshot_sync: bool,
-    /// For a learner: whether to hide the local history, so that the leader sends a snapshot. It applies to one
+    /// For a learner: whether to hide the local history, so that the leader sends a snapshot. The flag applies to one
     /// connection attempt. Set it when reconnecting to the same leader after a [`LearnerAction::Abandon`] that asks for
-    /// a snapshot. Such a learner does not count towards the quorum that establishes an epoch, so the leader must
-    /// already have that quorum.
+    /// a snapshot. A learner that hides its history does not count towards the quorum that establishes an epoch. The
+    /// leader must therefore have a quorum without it.
     pub want_snapshot: bool,
     /// For a leader: the maximum size of a record in a DIFF, in bytes. If a learner needs a larger record, the leader
     /// sends a snapshot instead, because Apache's learners reject such records. Only earlier releases of this server
@@ -219,8 +219,9 @@ impl Options {
     /// last known to be current. It renews the lease every half tick, so a renewal can be a whole tick late without
     /// causing a gap.
     ///
-    /// A client must get no answers later than two ticks after its session has ended. The lease stays within that
-    /// limit: a learner's lease ends at most a quarter tick after its leader's, which gives 1.75 ticks in total.
+    /// The server must stop answering a client at most two ticks after the client's session has ended. The lease stays
+    /// within that limit: a learner's lease ends at most a quarter tick after its leader's, which gives 1.75 ticks in
+    /// total.
     fn lease(&self) -> Duration {
         Duration::from_millis(self.tick_ms * 3 / 2)
     }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 /// The label matchers that select the ensemble.
 pub(super) const ENSEMBLE: &str = r#"job="$job", namespace=~"$namespace""#;
 
-/// One panel, without its position.
+/// A Grafana panel, without its position on the dashboard.
 pub(super) struct Panel {
     json: Value,
     queries: Vec<Value>,

@@ -49,7 +49,7 @@ impl Format {
         }
     }
 
-    /// The response body.
+    /// Encodes `families` as a response body in this format.
     pub fn encode(&self, families: &[Family]) -> Vec<u8> {
         match self {
             Self::Text(names) => text::encode(families, names).into_bytes(),

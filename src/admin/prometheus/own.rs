@@ -38,7 +38,7 @@ pub struct Facts {
     pub memory_limit: Option<u64>,
 }
 
-/// The state of a server that has started.
+/// The role and counters of a server that has completed its startup.
 #[derive(Clone, Debug, Default)]
 pub struct Progress {
     /// The server's role, or `None` during an election.
@@ -64,7 +64,7 @@ pub struct Voting {
     pub voters: u64,
     /// On the leader: proposals that wait for a quorum.
     pub outstanding_proposals: u64,
-    /// On the leader: its learners.
+    /// The learners of this server, if it is the leader.
     pub learners: BTreeMap<ServerId, Learner>,
 }
 
@@ -81,7 +81,7 @@ pub struct Learner {
 /// The resources of the process.
 #[derive(Clone, Copy, Debug)]
 pub struct Process {
-    /// When it started.
+    /// When the process started.
     pub started: WallTime,
     /// User and system time of all its threads.
     pub cpu_time: Duration,
@@ -91,7 +91,7 @@ pub struct Process {
     pub resident_bytes: Option<u64>,
 }
 
-/// The file system of one directory.
+/// The size and free space of the file system that holds one of the server's directories.
 #[derive(Clone, Copy, Debug)]
 pub struct Disk {
     /// Which directory this is: `data` or `log`.

@@ -34,7 +34,7 @@ Exit codes:
   1  there were errors or wrong answers, or the run failed
   2  invalid command line";
 
-/// Puts load on any server that speaks the ZooKeeper protocol, and measures it.
+/// Runs a load test against any server that speaks the ZooKeeper protocol, and measures the server's performance.
 #[derive(Args, Clone, Debug)]
 #[command(
     after_help = AFTER_HELP,
@@ -87,13 +87,13 @@ pub(super) struct ReportArgs {
 /// The kind of load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Workload {
-    /// getData of keys
+    /// getData requests on the keys
     Get,
     /// setData of keys
     Set,
-    /// create, with a separate parent for each connection
+    /// create requests, with a separate parent znode for each connection
     Create,
-    /// delete of --keys znodes; when none are left, they are recreated, and that step is not measured
+    /// delete requests on the --keys znodes; once all are deleted, they are recreated, which is not measured
     Delete,
     /// exists requests on the keys
     Exists,
@@ -192,7 +192,7 @@ pub(super) struct LoadArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000_000), help_heading = "Work")]
     pub(super) keys: Option<u32>,
 
-    /// How keys are chosen.
+    /// How the znode for each request is chosen.
     #[arg(long, value_enum, default_value = "uniform", help_heading = "Work")]
     pub(super) distribution: Distribution,
 

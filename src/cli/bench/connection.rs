@@ -27,7 +27,7 @@ pub(super) enum Op {
     Set,
     /// Creates a znode.
     Create,
-    /// delete.
+    /// Deletes a znode.
     Delete,
     /// Reads a znode's stat with `exists`.
     Exists,
@@ -35,9 +35,9 @@ pub(super) enum Op {
     Children,
     /// A `multi` request.
     Multi,
-    /// From the start of a TCP connection to the granted session.
+    /// Opening a session, measured from the start of the TCP connection until the server grants the session.
     Connect,
-    /// closeSession.
+    /// Closes a session with `closeSession`.
     Close,
     /// A session's lifecycle: connect, create an ephemeral znode, close.
     Session,
@@ -109,7 +109,8 @@ pub(super) struct Connection {
     pub(super) number: u32,
     pub(super) state: State,
     pub(super) stream: Option<Socket>,
-    /// Index of the host. Advances to the next host on failure.
+    /// The index of the server to connect to, in the list of hosts. After a connection failure, it advances to the next
+    /// host.
     pub(super) host: usize,
     /// The received bytes of a frame that has not arrived completely.
     pub(super) input: Vec<u8>,
@@ -195,7 +196,7 @@ impl Connection {
         template.put(&mut self.output, xid, numbers);
     }
 
-    /// Adds a request that has no template.
+    /// Like `push`, but for a request without a template: `encode` writes the request's body.
     pub(super) fn push_rare(&mut self, op: OpCode, slot: Slot, encode: impl FnOnce(&mut Vec<u8>)) {
         let xid = Xid(self.take(slot));
         put_request(&mut self.output, xid, op, encode);

@@ -150,7 +150,8 @@ mod tests {
     #[test]
     fn zipfian_follows_its_law() {
         let counts = counts(Distribution::Zipfian, 1000, 1_000_000);
-        // The r-th most popular key should get r^-0.99 / 7.73 of all picks. 7.73 is the sum of r^-0.99 over all r.
+        // The key of popularity rank r should get the fraction r^-0.99 / 7.73 of all picks. The divisor is the sum of
+        // r^-0.99 over all 1000 ranks.
         assert!((120_000..139_000).contains(&counts[0]), "{}", counts[0]);
         assert!((60_000..70_000).contains(&counts[1]), "{}", counts[1]);
         let tail: u32 = counts[500..].iter().sum();

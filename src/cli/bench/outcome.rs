@@ -55,7 +55,7 @@ pub(super) struct Outcome {
     pub(super) stages: Vec<Told>,
 }
 
-/// Nanoseconds as microseconds.
+/// Converts nanoseconds to microseconds.
 pub(super) fn us(ns: u64) -> f64 {
     ns as f64 / 1e3
 }

@@ -27,7 +27,7 @@ pub(super) fn histogram() -> Histogram<u64> {
 /// One thread's report for one second.
 #[derive(Clone, Debug)]
 pub(super) struct Second {
-    /// Index of the second within the measurement.
+    /// The second of the measurement that this report covers, as an index.
     pub(super) number: u64,
     /// Whether the second is complete. If not, another report for it may follow.
     pub(super) is_whole: bool,
@@ -48,7 +48,7 @@ pub(super) struct Recorder {
     /// The measurement window runs from `from` to `until`. Both are in nanoseconds since the run began.
     from: u64,
     until: u64,
-    /// Nanoseconds measured in earlier parts of the run.
+    /// If the run has several measurement windows: the total duration of the earlier ones, in nanoseconds.
     before: u64,
     /// The operations that count toward throughput.
     headline: &'static [Op],
@@ -104,8 +104,8 @@ impl Faults {
         self.unsent += other.unsent;
     }
 
-    /// Counts the faults that fail a run. Unsent requests are excluded, because they only show that the rate is too
-    /// high.
+    /// Counts the faults that make a run fail. Unsent requests are excluded, because they only show that the requested
+    /// rate is too high.
     pub(super) fn count(&self) -> u64 {
         self.errors.values().sum::<u64>()
             + self.wrong
@@ -136,7 +136,8 @@ impl Faults {
 }
 
 impl Recorder {
-    /// Measures from `from` until `until`, and reports each completed second to `seconds`.
+    /// Creates a recorder that measures between the times `from` and `until`. It sends the results of each completed
+    /// second to the channel `seconds`.
     pub(super) fn new(from: u64, until: u64, headline: &'static [Op], seconds: Option<Sender<Second>>) -> Self {
         Self {
             from,

@@ -123,7 +123,7 @@ pub(super) struct Requests {
     delete: Template,
     /// The numbers of the znodes that the current multi request writes.
     numbers: Vec<u32>,
-    /// The expected prefix of the path in a create response. Numbers follow this prefix.
+    /// The expected prefix of the path in a create response. The rest of the path is `<connection>/<number>`.
     child_head: Vec<u8>,
 }
 

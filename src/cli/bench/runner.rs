@@ -37,7 +37,8 @@ use crate::wire::path;
 /// The number of file descriptors that this process needs in addition to those of its connections.
 const FILES_SPARE: u64 = 100;
 
-/// Limits on outstanding requests and bytes, across all connections, during setup and cleanup.
+/// Limits for setup and cleanup, across all connections. `BATCH_OUTSTANDING` limits the number of outstanding requests,
+/// and `BATCH_BYTES` their total size.
 const BATCH_OUTSTANDING: u32 = 4096;
 const BATCH_BYTES: u32 = 32 << 20;
 
@@ -323,7 +324,8 @@ impl<'a> Runner<'a> {
         Err(Failure::Run(format!("interrupted while creating znodes{left}")))
     }
 
-    /// Creates the keys and any children that the workload needs. Returns false if they already existed.
+    /// Creates the keys and any children that the workload needs. Returns false, and creates nothing, if `--reuse` is
+    /// set and the keys already exist.
     fn make_keys(&mut self) -> Result<bool, Failure> {
         let args = self.args;
         let keys = args.key_count();

@@ -77,7 +77,7 @@ pub(super) struct Batch<'a> {
     op: Op,
     numbers: Numbers,
     is_done: bool,
-    /// Errors that count as success, because the znode already exists or is already deleted.
+    /// The error codes that count as success. They mean that the znode already exists or is already deleted.
     excused: &'static [ErrorCode],
     done: &'a AtomicU64,
 }

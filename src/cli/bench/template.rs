@@ -14,8 +14,8 @@ pub(super) const DIGITS: usize = 9;
 pub(super) const NUMBER_MAX: u32 = 999_999_999;
 
 /// The two placeholders that a template may contain in a path or in data. When a request is built, placeholder 0 is
-/// replaced with the first number that the caller passes, and placeholder 1 with the second. They consist of control
-/// characters, so they cannot be confused with a part of a valid path.
+/// replaced with the first number that the caller passes, and placeholder 1 with the second. The placeholders consist
+/// of control characters, so they cannot be confused with a part of a valid path.
 pub(super) const PLACES: [&str; 2] = [PLACE_0, PLACE_1];
 const PLACE_0: &str = "\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}";
 const PLACE_1: &str = "\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}";

@@ -19,7 +19,7 @@ const IDLE: u32 = 0;
 const ASKED: u32 = 1;
 const ARMED: u32 = 2;
 
-/// The first connection writes, and the others watch.
+/// The watch workload. The first connection writes the znode, and the other connections watch it.
 #[derive(Debug)]
 pub(super) struct Watch {
     watchers: u32,

@@ -152,7 +152,7 @@ impl Pace {
 /// Why a connection ended.
 #[derive(Debug)]
 enum Lost {
-    /// The server closed the connection.
+    /// A socket error.
     Socket(std::io::Error),
     /// The server closed it.
     Closed,
@@ -312,7 +312,8 @@ impl Worker {
         pace.due(self.connections[at].number, round)
     }
 
-    /// Adds to `due` each connection that has a request due by `now`. No connection is added twice.
+    /// Appends to the list `due` the index of each connection whose next request is scheduled for `now` or earlier. No
+    /// connection is added twice.
     fn collect_due(&mut self, pace: &Pace, now: u64, due: &mut Vec<usize>) {
         while self.due(pace) <= now {
             let (at, round) = self.turn;
@@ -371,7 +372,8 @@ impl Worker {
         self.start(at, since, plan, record, now)
     }
 
-    /// Adds requests up to the connection's limits, and writes them.
+    /// Queues new requests on the connection with index `at` until it reaches its limits, and writes them to the
+    /// socket.
     fn fill<W: Work>(
         &mut self,
         at: usize,
@@ -640,7 +642,7 @@ impl Worker {
         connection.drop_stream(retry_at)
     }
 
-    /// Periodic checks: reconnects, pings and timeouts.
+    /// Does the periodic work: reopens connections, pings idle ones and detects timeouts.
     fn look_after<W: Work>(
         &mut self,
         work: &mut W,

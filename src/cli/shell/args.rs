@@ -153,7 +153,8 @@ impl Invocation {
         Ok(Some(()))
     }
 
-    /// Accepts `--json` after the command too. This is unambiguous, because no command has an option with that name.
+    /// Handles `--json` if it follows the command instead of preceding it. This is unambiguous, because no command has
+    /// an option with that name.
     fn take_json_option(&mut self) {
         let end = self.command.iter().position(|word| word == "--").unwrap_or(self.command.len());
         if let Some(at) = self.command[..end].iter().position(|word| word == "--json") {

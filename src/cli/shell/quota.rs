@@ -63,7 +63,7 @@ impl fmt::Display for Track {
     }
 }
 
-/// `listquota path`.
+/// Runs `listquota path`, which shows the limits and the usage of a quota.
 pub(super) fn list(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let path = &parsed.words[0];
     let limits = limits_path(path);

@@ -1,8 +1,9 @@
-//! Shell output, shared by the commands and the client's thread, which prints watch events.
+//! The shell's output. Two writers share it: the commands print their results, and the client's thread prints watch
+//! events.
 //!
 //! Answers and watch events go to standard output; notices and errors to standard error, so that they do not disturb scripts.
 //!
-//! Output to a closed pipe is dropped. The shell exits when its input ends.
+//! Output to a closed pipe is dropped, and the shell keeps running until its input ends.
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -36,7 +37,7 @@ impl Edited {
     }
 }
 
-/// How answers are written.
+/// The shell's output format.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Form {
     /// Plain text in zkCli's format.
@@ -94,8 +95,8 @@ impl Screen {
         }
     }
 
-    /// Prints a part of an answer to standard error, as zkCli does. Does nothing with JSON output, where a field
-    /// carries the same information.
+    /// Prints a line of a command's result to standard error, as zkCli does. Does nothing with JSON output, where a
+    /// field carries the same information.
     pub(super) fn remark(&self, line: impl Display) {
         if self.form == Form::Text {
             self.complain(line);
@@ -138,7 +139,7 @@ impl Screen {
         }
     }
 
-    /// Stops tracking the line, because it is complete.
+    /// Stops tracking the input line, because the user has finished typing it.
     pub(super) fn edit_ends(&self) {
         *lock(&self.edited) = None;
     }

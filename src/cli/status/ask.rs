@@ -1,4 +1,5 @@
-//! Asks servers for their health. It works with client ports and admin ports, and also with Apache ZooKeeper.
+//! Asks servers for their health, through a client port or an admin port. The servers may also be Apache ZooKeeper
+//! servers.
 
 use std::io::{self, ErrorKind};
 use std::sync::mpsc;

@@ -1,4 +1,4 @@
-//! `zoo-server status`: asks servers for their health, and judges the ensemble.
+//! `zoo-server status`: queries each server's health, and reports whether the ensemble as a whole is healthy.
 
 mod ask;
 mod print;

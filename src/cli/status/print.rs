@@ -1,4 +1,4 @@
-//! Formats the answers and the verdict as a table or as JSON.
+//! Formats each server's status and the ensemble's overall health as a table or as JSON.
 
 use serde_json::json;
 

@@ -68,7 +68,7 @@ const fn works(health: &Health) -> bool {
     matches!(health.state, State::Serving | State::LeaderOnly)
 }
 
-/// Describes a situation in which no server works.
+/// Describes the outage when none of the servers is working.
 fn outage(answers: &[Answer], voters: Option<u64>) -> String {
     let responding = answers.iter().filter_map(Answer::health).count();
     match (answers, voters) {

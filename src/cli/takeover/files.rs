@@ -77,7 +77,7 @@ impl NewFolders {
         Ok(Self { folders })
     }
 
-    /// Removes the folders that were not moved into place.
+    /// Deletes the `version-2.new` folders that have not been renamed to their final name.
     pub(super) fn remove(&self) {
         for folder in &self.folders {
             let _ = folder.canonicalize().and_then(fs::remove_dir_all);

@@ -1,8 +1,8 @@
 //! Reads keys and certificates from JKS, PKCS#12 and PEM stores (Apache's `FileKeyStoreLoader`s).
 //!
-//! The store type is either configured or derived from the file extension, like in Apache's server. JKS and PKCS#12 are
-//! interchangeable, like in Java's loaders. The reason is that keytool in Java 9 and later writes PKCS#12 regardless of
-//! the file name.
+//! As in Apache's server, the store type is either configured or derived from the file extension. As in Java's loaders,
+//! a JKS store may also be in PKCS#12 format, and the other way around. This is needed because keytool in Java 9 and
+//! later writes PKCS#12 regardless of the file name.
 
 mod jks;
 mod pbe;
@@ -72,7 +72,7 @@ pub(super) enum StoreError {
 /// Whether a store is read as a key store or as a trust store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Purpose {
-    /// Private keys, with their certificates.
+    /// The private keys are read, together with their certificates.
     Keys,
     /// Only the trusted certificates are read. Private keys are not decrypted, because their password may differ from
     /// the store's password.

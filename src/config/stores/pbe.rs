@@ -211,7 +211,7 @@ pub(super) fn decrypt_key(encrypted: &[u8], password: &str) -> Result<Vec<u8>, S
     let algorithm = parts.sequence()?;
     let data = parts.expect(tag::OCTET_STRING)?.body;
     let key = decrypt(algorithm, password, data)?;
-    // Check that the result looks like a key, because a wrong password may produce valid padding by chance.
+    // Reject a result that does not look like a key, because a wrong password may produce valid padding by chance.
     let is_one = Der(&key).sequence().and_then(|mut key| key.small());
     is_one.map(|_| key).map_err(|DerError(_)| StoreError::Password)
 }

@@ -18,7 +18,7 @@ pub(super) fn decode(bytes: &[u8], password: &str, purpose: Purpose) -> Result<S
             "CERTIFICATE" | "X509 CERTIFICATE" | "TRUSTED CERTIFICATE" => {
                 certificates.push(CertificateDer::from(bytes))
             }
-            // Only the first key is used.
+            // A trust store needs no key, and a key store uses only its first key.
             _ if purpose == Purpose::Trust || key.is_some() => {}
             "PRIVATE KEY" => key = Some(PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(bytes))),
             "ENCRYPTED PRIVATE KEY" => {

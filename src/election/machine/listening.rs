@@ -36,7 +36,7 @@ const PATIENCE_WAITS: u32 = 10;
 pub(super) struct Listening {
     /// Whether the ensemble is known to have data.
     knows_of_data: bool,
-    /// Whether another server has reported a history written by an ensemble.
+    /// Whether another server's vote has shown a history that was written under an elected leader.
     has_heard_history: bool,
     /// The most recent vote received from each connected voter.
     heard: BTreeMap<ServerId, Vote>,
@@ -50,17 +50,17 @@ fn shows_data(vote: &Vote, promised: Epoch) -> bool {
     vote.state != ServerState::Looking || has_history(vote, promised)
 }
 
-/// Whether this vote shows that the ensemble has a history, written under an elected leader. A vote with an epoch but
-/// no transactions does not count if this server has accepted that epoch too. Such a vote only means that the first
-/// leader of a new ensemble failed before writing anything.
+/// Whether this vote shows that the ensemble has a history, written under an elected leader. `promised` is this
+/// server's accepted epoch. A vote without transactions counts only if its epoch is later than `promised`. Otherwise it
+/// only shows that the first leader of a new ensemble failed before writing anything.
 fn has_history(vote: &Vote, promised: Epoch) -> bool {
     let is_begun = vote.peer_epoch > 0 && (vote.zxid > Zxid::ZERO || vote.peer_epoch > i64::from(promised.0));
     vote.zxid != LOST && (vote.zxid.epoch() > Epoch(0) || is_begun)
 }
 
 impl Election {
-    /// Like [`Election::start`], but listens before voting. `promised` is this server's accepted epoch. `knows_of_data`
-    /// is true if this server already knows that the ensemble is not new.
+    /// Like [`Election::start`], but collects the other servers' votes before voting. `promised` is this server's
+    /// accepted epoch. `knows_of_data` is true if this server already knows that the ensemble is not new.
     pub fn listen(
         &mut self,
         now: Instant,
@@ -90,14 +90,15 @@ impl Election {
     pub(super) fn vote_may_have_changed(&mut self, had_vote: bool) -> bool {
         let has_changed = self.is_unproven && self.is_voter() != had_vote;
         if has_changed {
-            // Pass `true`: a changed configuration shows that the ensemble has had a leader, so it is not new.
+            // `knows_of_data` is true: a changed configuration shows that the ensemble has had a leader, so the
+            // ensemble is not new.
             self.begin_to_listen(true);
         }
         has_changed
     }
 
-    /// Whether this server is listening and has learned that another server has a history that this one lacks. This
-    /// stays true even if that server fails afterwards.
+    /// Whether this server, which is still listening, has learned that another server has a history that this server
+    /// lacks. The result stays true even if the other server fails afterwards.
     pub fn has_heard_history(&self) -> bool {
         self.listening.as_ref().is_some_and(|listening| listening.has_heard_history)
     }
@@ -156,7 +157,8 @@ impl Election {
             self.listening.as_mut().expect("the server is listening").vote_at = due;
             return;
         }
-        // Count data of epoch 0 too, so that a formerly standalone server wins against servers without data.
+        // A vote with transactions of epoch 0 also counts as having data. A formerly standalone server then wins
+        // against servers without data.
         let has_data = |vote: &Vote| shows_data(vote, promised) || vote.zxid > Zxid::ZERO;
         let best = answers().map(|(_, vote)| *vote).filter(has_data).max_by_key(Vote::rank);
         self.listening = None;

@@ -77,7 +77,8 @@ struct World {
     servers: Vec<Server>,
     messages: Vec<Message>,
     sent: u64,
-    /// The arrival time of the last message between each pair of servers. It keeps that pair's messages in order.
+    /// The arrival time of the last message between each pair of servers. A later message of that pair never arrives
+    /// before this time, which keeps the messages in order.
     last: BTreeMap<(usize, usize), u64>,
     /// The time until which each link is cut.
     cut: BTreeMap<(usize, usize), u64>,
@@ -341,7 +342,8 @@ impl World {
         self.servers.iter().all(|it| it.up && it.established && it.election.vote().leader == leader.id)
     }
 
-    /// An attacker impersonates the last server, and sends the highest possible round to all others during an election.
+    /// Simulates an attacker during an election. The attacker impersonates the last server, and sends all other servers
+    /// a vote with the highest possible round number.
     fn forge_last_round(&mut self) {
         let last = self.servers.len() - 1;
         let forged = Notification {

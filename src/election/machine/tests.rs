@@ -202,8 +202,8 @@ fn a_server_joins_a_later_round_and_reconsiders_its_own_vote() {
     let mut election = started(options(2, plain(5, 0)));
     election.handle(at(1), ServerId(3), &says(Looking, 3, 5, 1));
     sent(&mut election);
-    // Joining round 7 makes this server drop its vote for server 3. It is a better candidate than server 1, so it votes
-    // for itself.
+    // Joining round 7 makes this server (server 2) drop its vote for server 3. Server 2 is a better candidate than
+    // server 1, so it votes for itself.
     election.handle(at(2), ServerId(1), &says(Looking, 1, 5, 7));
     assert_eq!(election.round(), 7);
     assert_eq!(sent(&mut election), [1, 3, 4, 5].map(|to| (to, Looking, 2, 7)));
@@ -212,7 +212,7 @@ fn a_server_joins_a_later_round_and_reconsiders_its_own_vote() {
     assert_eq!(sent(&mut election), [1, 3, 4, 5].map(|to| (to, Looking, 3, 8)));
 }
 
-/// A voter that chooses another leader during the wait no longer counts towards the quorum.
+/// A voter that chooses another leader during `finalizeWait` no longer counts towards the quorum.
 #[test]
 fn a_quorum_lost_during_finalize_wait_elects_no_leader() {
     let mut election = started(options(3, plain(5, 0)));
@@ -236,8 +236,9 @@ fn a_vote_of_an_earlier_round_is_answered_but_not_counted() {
     assert!(!election.votes().contains_key(&ServerId(3)));
 }
 
-/// A voter answers every looking server, but switches to a later round only if it knows the sender as a voter. Two
-/// looking servers may therefore stay in different rounds. They must still stop answering each other.
+/// A voter answers every looking server. But it adopts a sender's later round only if it knows that the sender is a
+/// voter. Two looking servers may therefore stay in different rounds. Even then, they must not answer each other
+/// forever.
 #[test]
 fn two_looking_servers_do_not_answer_each_other_forever() {
     let four = plain(4, 0);
@@ -698,7 +699,7 @@ fn a_designated_leader_needs_no_election_unless_it_fails() {
         election.handle(at(0), ServerId(other), &says(Looking, other, 5, 1));
         assert_eq!(sent(&mut election), [(other, role, leader, 1)]);
         assert_eq!(election.vote().peer_epoch, 2);
-        // If the designated leader cannot be established, a normal election begins.
+        // If the designated leader fails to establish its epoch, a normal election begins.
         election.start(at(0), Zxid::new(Epoch(1), 9), Epoch(1));
         assert_eq!((election.state(), election.round()), (Looking, 2));
     }
@@ -722,8 +723,8 @@ fn both_configurations_decide_while_one_is_proposed() {
     assert!(is_decided(&mut election));
 }
 
-/// An ensemble grows from one member to two. Server 2 has no candidate until it receives server 1's vote, and server 1
-/// has no quorum until it receives server 2's vote.
+/// Starts the election of server `my_id` in an ensemble that is growing from one member to two. Server 2 has no
+/// candidate until it receives server 1's vote. Server 1 has no quorum until it receives server 2's vote.
 fn growing(my_id: i64) -> Election {
     let (one, two) =
         ("server.1=h1:2888:3888\nversion=100000000", "server.1=h1:2888:3888\nserver.2=h2:2888:3888\nversion=100000002");
@@ -776,8 +777,8 @@ fn a_joining_server_adopts_the_first_candidate_even_of_an_earlier_round() {
     assert_eq!(sent(&mut election), [(1, Looking, 1, 2)]);
 }
 
-/// The leader proposed the reconfiguration that adds this server, but failed before writing it to the leader's own log.
-/// This server has logged the reconfiguration, so it has the longest history.
+/// The leader proposed the reconfiguration that adds this server, but crashed before it logged the proposal itself.
+/// This server did log the proposal, so it has the longest history.
 #[test]
 fn a_joining_server_is_a_candidate_only_if_its_history_is_longer() {
     let mut election = growing(2);

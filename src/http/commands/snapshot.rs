@@ -86,7 +86,8 @@ fn failed(context: &Context, error: &io::Error) -> Response {
 
 fn stream(backup: Backup, size: u64, permit: Permit) -> Response {
     let (sender, slices) = mpsc::channel(SLICES_MAX);
-    // The write fails only if the connection is closed. The idle timeout closes it if the client stops reading.
+    // The write fails only if the connection is closed. If the client stops reading, the idle timeout closes the
+    // connection, so the write cannot block forever.
     spawn_blocking(move || backup.write(&mut Upstream(sender)).is_ok());
     let body = Download { slices, left: size, _permit: permit };
     Response::new(Body::Stream(body.boxed_unsync())).with_header(CONTENT_TYPE, "application/octet-stream")

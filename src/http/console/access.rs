@@ -20,7 +20,7 @@ use crate::rt::clock;
 use crate::server::inspector::ClientPort;
 use crate::wire::acl::Id;
 
-/// The header with the token of a login.
+/// The name of the HTTP header that carries the user's login token.
 const TOKEN: &str = "x-zoo-login";
 
 /// Maximum size of a login request. It also limits the memory that the server needs to store one login.

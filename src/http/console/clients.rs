@@ -25,7 +25,8 @@ use crate::watch::WatchCounts;
 /// How long the shards may take for a survey, which is a query for their sessions, connections or watches.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The pause after a survey is this multiple of the survey's duration, but at most [`PAUSE_MAX`].
+/// After a survey, the next one must wait for this multiple of the finished survey's duration, but at most for
+/// [`PAUSE_MAX`].
 const PAUSE_FACTOR: u32 = 10;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -112,7 +113,7 @@ async fn survey(
     let turn = context.console.surveys.clone().lock_owned().await;
     let inspector = context.inspector()?;
     let (reply, answer) = tokio::sync::oneshot::channel();
-    // Hold the queue's lock in a separate task, so that a client cannot release it early by disconnecting.
+    // Hold the survey lock in a separate task, so that a client cannot release it early by disconnecting.
     tokio::spawn(async move {
         let begun = clock::now();
         let run = async {

@@ -40,7 +40,8 @@ const ACL_ENTRIES_MAX: usize = 1024;
 /// How many bytes the body of an edit request may have in addition to the Base64-encoded znode data.
 const FIELDS_BYTES_MAX: usize = 64 << 10;
 
-/// `POST edit` with `op` (`create`, `set`, `acl` or `delete`), `path` and the fields of that operation.
+/// Handles `POST edit`. The form contains `op` (`create`, `set`, `acl` or `delete`), `path` and the fields of that
+/// operation.
 pub(super) async fn edit(context: &Context, peer: &Peer, request: Request) -> Reply {
     let (options, identities) = (&context.options.console, access::authorize(context, peer, &request)?);
     if !options.policy.may_write {

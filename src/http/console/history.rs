@@ -35,7 +35,7 @@ pub(super) struct Sample {
 /// A period that the page can show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Range {
-    /// One minute, with every sample.
+    /// The last minute, with one point per sample.
     Live,
     /// Five minutes, with one point per five seconds. The server takes a sample that often even while no page is open,
     /// so this range always has the same resolution.

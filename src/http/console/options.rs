@@ -8,7 +8,8 @@ use crate::pipeline::auth::digest_md5::Users;
 use crate::quorum::HostPort;
 use crate::tls::Acceptor;
 
-/// The console's own settings, and the client ports' access rules, which the console also applies to its users.
+/// The console's own settings, plus the access rules of the client ports. The console applies the same rules to its
+/// users.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The console's own settings, from the keys `admin.console.*`.
@@ -18,11 +19,11 @@ pub struct Options {
     /// A user must be authenticated with one of these schemes (`enforce.auth.schemes`). If the set is empty, no scheme
     /// is required.
     pub enforced_schemes: BTreeSet<String>,
-    /// The users of SASL DIGEST-MD5, if it is configured.
+    /// The users that may log in with SASL DIGEST-MD5. `None` if SASL is not configured.
     pub sasl_users: Option<Users>,
     /// The TLS configuration of the client ports.
     pub client_tls: Option<Acceptor>,
-    /// `jute.maxbuffer`.
+    /// The maximum size of a request, in bytes (`jute.maxbuffer`).
     pub request_bytes_max: usize,
 }
 

@@ -1,4 +1,4 @@
-//! The response that the page polls, and the report that the consoles of other members poll.
+//! The overview that the console's web page polls, and this server's report, which the consoles of other members poll.
 
 use std::time::Duration;
 

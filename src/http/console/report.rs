@@ -9,13 +9,13 @@ use crate::admin::srvr::{NOT_SERVING, Srvr};
 use crate::ids::{ServerId, Zxid};
 use crate::quorum::MEMBERS_MAX;
 
-/// Maximum length of a text in a member's report; longer ones are truncated.
+/// Maximum number of characters of a string in a member's report. Longer strings are truncated.
 const TEXT_CHARS_MAX: usize = 80;
 
 const WARNINGS_MAX: usize = 4;
 
-/// A disk counts as nearly full if its free space is below this fraction (1/n) of its size, and also below
-/// [`DISK_FREE_ENOUGH`].
+/// A disk counts as nearly full if its free space is below both its size divided by `DISK_FREE_PART` and
+/// [`DISK_FREE_ENOUGH`] bytes.
 const DISK_FREE_PART: u64 = 10;
 const DISK_FREE_ENOUGH: u64 = 10 << 30;
 

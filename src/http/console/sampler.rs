@@ -1,4 +1,5 @@
-//! Samples this server: every few seconds in the background, and about once per second while a page is open.
+//! Samples this server's metrics for the web console: every few seconds in the background, and about once per second
+//! while a console page is open.
 //!
 //! For each sample, every shard copies its histograms once, as it does for `srvr`. Open pages share the samples, so
 //! more pages do not cause more samples.
@@ -45,7 +46,8 @@ pub(in crate::http) async fn keep_sampling(context: Arc<Context>) {
     }
 }
 
-/// A sample that is at most about a second old, if the server responds.
+/// Returns the latest sample. If that sample is more than about a second old, first requests a new one and waits a
+/// limited time for it.
 pub(super) async fn recent(context: &Context) -> Result<Arc<Sample>, Unavailable> {
     let console = &context.console;
     let latest = || lock(&console.history).latest();

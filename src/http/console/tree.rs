@@ -22,7 +22,7 @@ use crate::tree::{View, Znode};
 use crate::wire::acl::{Acl, Id, Perms};
 use crate::wire::error_code::ErrorCode;
 
-/// The tree as one user may see it.
+/// A view of the tree that is limited to what one user may read.
 struct Reader<'a> {
     view: &'a View,
     identities: &'a [Id<'static>],

@@ -303,7 +303,8 @@ mod tests {
         assert_eq!(step, Ok(Step::Proved { user: "chris".to_owned(), token }));
     }
 
-    /// An exchange between Java's client and server (JDK 17).
+    /// `JAVA_NONCE` and `JAVA` come from an exchange between Java's server and client (JDK 17). They are the server's
+    /// nonce and the client's response.
     const JAVA_NONCE: &str = "eIOq+wGAvoRBgvcvbZDaFzhNFEDkLGjS3za9FhZh";
     const JAVA: &str = "charset=utf-8,username=\"jack\",realm=\"zk-sasl-md5\",\
         nonce=\"eIOq+wGAvoRBgvcvbZDaFzhNFEDkLGjS3za9FhZh\",nc=00000001,cnonce=\"x8UvXgDBhlDA5RI7Vh1n16eEkgiK5Z4qqC6uCrlB\",\

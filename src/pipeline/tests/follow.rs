@@ -96,8 +96,8 @@ impl Servers {
         created.session
     }
 
-    /// Sends the same request to both servers, `bench` and `leader`. Applies each server's record to its follower, and
-    /// compares all results.
+    /// Sends the same request to both servers, `bench` and `leader`. Each server has its own follower, which applies
+    /// the record that this server has logged. Then compares all results.
     fn send(&mut self, op: OpCode, body: &[u8], counts: &mut Counts) {
         let session = self.bench.session;
         let bound_of_bench;

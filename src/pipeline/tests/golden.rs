@@ -48,8 +48,8 @@ fn sorted(record: &[u8]) -> Vec<u8> {
 #[test]
 fn records_and_responses_match_those_of_apache() {
     let mut leader = pipeline();
-    // The recording comes from Apache 3.8.0, which logs a create2 in a multi as create (ZOOKEEPER-4026). Use ensemble
-    // mode, which does the same.
+    // The recording comes from Apache 3.8.0, which logs a create2 in a multi as a plain create (ZOOKEEPER-4026). This
+    // pipeline does the same in ensemble mode, so use that mode.
     leader.ensemble = Some(MemberOptions::default());
     let mut follower = pipeline();
     follower.join(MemberOptions::default());

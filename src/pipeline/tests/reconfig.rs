@@ -11,7 +11,7 @@ fn enabled() -> Options {
     Options { reconfig_enabled: true, ..Options::default() }
 }
 
-/// A leader whose client is a super user.
+/// Creates a test harness with a leader's pipeline and a client that is a super user.
 fn led(options: Options) -> Bench {
     let mut bench = Bench::with(options);
     bench.pipeline.join(MemberOptions { server_id: ServerId(1), ..MemberOptions::default() });

@@ -69,9 +69,9 @@ pub(crate) fn tell_moved(core: &mut Core, connection: ConnectionId) {
     core.tell_shard(connection.shard, ToShard::Left(connection));
 }
 
-/// Closes the connection of an ended session, after its queued responses are sent. There are two exceptions. A
-/// connection to another server is closed by that server, when it applies the transaction. The connection passed as
-/// `answered` gets a final response instead, which closes it.
+/// Closes the connection of an ended session, after its queued responses are sent. There are two exceptions. If the
+/// client is connected to another server, that server closes the connection when it applies the transaction. If the
+/// connection is `answered`, this function leaves it open, because its final response will close it.
 pub(crate) fn close_ended(core: &mut Core, owner: Option<Owner>, answered: Option<ConnectionId>) {
     let Some(owner) = owner else { return };
     core.meter_mut().count_ended_session();

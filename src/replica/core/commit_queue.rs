@@ -47,7 +47,7 @@ impl InFlight {
 /// Publishes batches in the order in which they were handed to the log, even if a later batch is ready first.
 pub(crate) struct CommitQueue {
     batches: VecDeque<InFlight>,
-    /// The newest version that clients may know of.
+    /// The newest version of the tree that clients are allowed to see.
     published: Version,
 }
 
@@ -78,13 +78,13 @@ impl CommitQueue {
         self.batches.back().map_or(&self.published, InFlight::version)
     }
 
-    /// The version of the newest batch that has no record after `through`.
+    /// The tree version of the newest queued batch that has no record after the zxid `through`.
     pub(crate) fn version_through(&self, through: Zxid) -> Option<&Version> {
         let covered = self.batches.iter().take_while(|batch| batch.uncommitted.is_none_or(|last| last <= through));
         covered.last().map(InFlight::version)
     }
 
-    /// Queues a batch that has just been sealed, to wait for its commit.
+    /// Queues a batch that has just been closed to new writes. The batch waits in the queue for its commit.
     pub(super) fn push(
         &mut self,
         now: Instant,
@@ -103,8 +103,8 @@ impl CommitQueue {
         });
     }
 
-    /// Marks the batches up to `through` as committed. For latency measurements, calls `each` once per batch. It gets
-    /// the creation times of the batch's records and the time at which the batch was closed.
+    /// Marks the batches up to `through` as committed. For latency measurements, calls `each` once per batch. The
+    /// callback receives the creation times of the batch's records and the time at which the batch was closed.
     pub(super) fn commit(&mut self, through: Zxid, mut each: impl FnMut(&Moments, Instant)) {
         for batch in &mut self.batches {
             match batch.uncommitted {

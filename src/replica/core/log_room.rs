@@ -3,9 +3,9 @@
 /// Log space reserved for creating and closing sessions, so that clients can still connect and read on a full disk.
 pub(crate) const SESSION_RESERVE_BYTES: u64 = 4 << 20;
 
-/// The extra space that the log must guarantee on top of the longest allowed record, regardless of the segment size. It
-/// covers the session reserve, which ordinary writes may not use. Without it, the longest record might never fit, and
-/// would block all later records.
+/// The space that the log must guarantee in addition to the longest allowed record, regardless of the segment size.
+/// This extra space covers the session reserve, which ordinary writes may not use. Without the extra space, the longest
+/// record might never fit, and would block all later records.
 pub const LOG_ROOM_BESIDES_BYTES: u64 = SESSION_RESERVE_BYTES;
 
 /// Tracks how much space the log has guaranteed (`admit_through`) and how much of that space is used (`given`). Both
@@ -25,7 +25,7 @@ impl LogRoom {
         self.given + cost <= self.admit_through
     }
 
-    /// The total cost of the batches given to the log.
+    /// An upper bound for the log space, in bytes, of all batches that have been submitted to the log.
     pub(crate) const fn given(&self) -> u64 {
         self.given
     }

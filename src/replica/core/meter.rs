@@ -58,7 +58,7 @@ impl Meter {
         *max = len.max(*max);
     }
 
-    /// Counts a transaction that the leader created at `made`, and that this learner has applied.
+    /// Counts a transaction that this learner has applied. `made` is the time at which the leader created it.
     pub(crate) fn count_followed(&mut self, now: WallTime, made: WallTime) {
         self.stats.txn_count += 1;
         self.record_remote(Milestone::CommitHeard, now, made, 1);
@@ -98,7 +98,8 @@ impl Meter {
         }
     }
 
-    /// Records that the leader has committed a request that this learner forwarded at `sent`.
+    /// Records the time that a forwarded request took to commit. `sent` is when this learner forwarded it to the
+    /// leader.
     pub(crate) fn record_round_trip(&mut self, now: Instant, sent: Instant) {
         self.stats.stages.record_n(Stage::Quorum, now.since(sent), 1);
     }

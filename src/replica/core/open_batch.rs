@@ -124,7 +124,7 @@ impl OpenBatch {
         Sink { log: &mut self.record, reply: &mut self.segment.frames, changes: &mut self.segment.changes }
     }
 
-    /// The record that the pipeline has just put into the sink.
+    /// The record that the pipeline has just written to the buffers from `sink`.
     pub(crate) fn new_record(&self) -> &[u8] {
         &self.record
     }
@@ -167,7 +167,7 @@ impl OpenBatch {
         self.segment.frames.len()
     }
 
-    /// Lets `put` append a response frame, and returns its position.
+    /// Calls `put` to append a response frame, and returns the frame's byte range.
     pub(crate) fn put_frame(&mut self, put: impl FnOnce(&mut Vec<u8>)) -> Range<usize> {
         let start = self.frames_len();
         put(&mut self.segment.frames);
@@ -186,7 +186,7 @@ impl OpenBatch {
         self.reply(connection, kind);
     }
 
-    /// Drops the frame written since `start`, which no local client waits for.
+    /// Drops the response frame that begins at offset `start`. Used when no local client waits for that response.
     pub(crate) fn discard_frame(&mut self, start: usize) {
         self.segment.frames.truncate(start);
     }
@@ -226,8 +226,8 @@ impl OpenBatch {
         std::mem::replace(&mut self.segment, OpenSegment::new(self.last_segment.len()))
     }
 
-    /// Closes the open segment with `version` and starts a new, empty batch. Returns the finished batch and its log
-    /// records.
+    /// Finishes the current batch and starts an empty one. Returns the finished batch and its log records. `version`
+    /// must include all writes of the finished batch.
     pub(super) fn seal(&mut self, version: Version) -> (Sealed, Option<Batch>) {
         self.end_segment(version);
         let Contents { log, last, records, closed, unconfirmed_syncs, handed, made } =

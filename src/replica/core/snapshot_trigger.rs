@@ -7,7 +7,8 @@
 
 /// The limit for log growth between two snapshots, as a multiple of the last snapshot's size.
 const LOG_PER_SNAPSHOT: u64 = 2;
-/// The minimum, in bytes, for the log growth limit that is derived from the last snapshot's size.
+/// The minimum, in bytes, for the log growth limit that is derived from the last snapshot's size. The threshold that
+/// triggers a snapshot is between half the limit and the full limit.
 const LOG_BYTES_MIN: u64 = 256 << 20;
 
 /// Counts what was logged since the last snapshot.
@@ -55,7 +56,7 @@ impl SnapshotTrigger {
         self.txns > self.txns_at || (self.bytes_max > 0 && self.bytes > self.bytes_at())
     }
 
-    /// Makes a snapshot due at once, because the last one was abandoned.
+    /// Makes the next snapshot due immediately. Called when the previous snapshot was abandoned.
     pub(super) fn fire(&mut self) {
         self.txns = self.txns_at + 1;
     }

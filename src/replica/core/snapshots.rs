@@ -60,9 +60,10 @@ impl Snapshots {
         self.trigger.written(len);
     }
 
-    /// Abandons a snapshot whose writing has not started, and makes the next snapshot due at once. Otherwise the
-    /// snapshot would stay marked as running and block all later snapshots. An unstarted snapshot waits either for its
-    /// batch to commit or for the log to become durable. The caller sets `is_uncommitted` in the first case.
+    /// Abandons a snapshot whose writing has not started, and makes the next snapshot due at once. If it were not
+    /// abandoned, the snapshot would stay marked as running and block all later ones. `is_uncommitted` tells whether a
+    /// snapshot is waiting for its batch to commit. The other kind of unstarted snapshot, which waits for the log to
+    /// become durable, is stored in `waiting`.
     pub(super) fn abandon_unstarted(&mut self, is_uncommitted: bool) {
         if self.waiting.take().is_some() || is_uncommitted {
             self.is_running = false;

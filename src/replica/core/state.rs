@@ -222,8 +222,8 @@ impl Core {
         if let Some(log) = log {
             self.append(log, batch.records);
         }
-        // A learner needs snapshots even though its batches hold no log records, or its log would grow forever. Only
-        // the newest version can become a snapshot, because a snapshot is saved with the current session list.
+        // A learner's batches hold no log records, but it still needs snapshots. Otherwise its log would grow forever.
+        // Only the newest version can become a snapshot, because a snapshot is saved with the current session list.
         let is_snapshot = launch.takes_writes && newest == self.pipeline.view().zxid() && self.snapshots.claim_if_due();
         let sessions = is_snapshot.then(|| self.pipeline.sessions().iter().collect());
         self.queue.push(self.now.instant, batch, launch.awaits_configuration, sessions);
@@ -306,7 +306,7 @@ impl Core {
         }
     }
 
-    /// The newest version that clients may know of.
+    /// The newest version of the tree that clients are allowed to see.
     pub(crate) const fn published(&self) -> &Version {
         self.queue.published()
     }

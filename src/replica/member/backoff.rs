@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use super::options::MemberOptions;
 
-/// Ticks that an elected leader initially waits for a quorum to connect. Doubles after each failure, up to `initLimit`.
+/// How many ticks an elected leader initially waits for a quorum to connect. The wait doubles after each failure, up to
+/// `initLimit`.
 const EPOCH_PATIENCE_TICKS: u64 = 2;
 
 /// After this many consecutive failures to join a leader, the server waits for `DIAL_PAUSE` before it connects again.

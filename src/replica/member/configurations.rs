@@ -31,7 +31,8 @@ impl Configurations {
         &self.active
     }
 
-    /// A newer proposed configuration, which may already be committed (Apache's `.dynamic.next`).
+    /// The proposed configuration, if one is newer than the active one (Apache's `.dynamic.next`). The ensemble may
+    /// already have committed it.
     pub(super) const fn last_seen(&self) -> Option<&Arc<Membership>> {
         self.last_seen.as_ref()
     }

@@ -22,7 +22,7 @@ pub(crate) type Step = Result<(), StepDown>;
 /// The decision to stop leading or following.
 #[must_use]
 pub(crate) struct StepDown {
-    /// The reason, for the log.
+    /// The reason for stepping down, which is shown in the log message.
     why: String,
     /// A connection whose request was rejected because of the step down. It is closed after the change of role.
     rejected: Option<ConnectionId>,

@@ -1,5 +1,5 @@
 //! A member's storage operations other than appends: saving epochs, truncating the log and installing snapshots. They
-//! complete in request order, and the member relies on one only after it completes.
+//! complete in the order in which they were requested. The member does not rely on an operation until it has completed.
 
 use std::collections::VecDeque;
 
@@ -93,7 +93,7 @@ impl Disk {
         core.emit(Action::Log(Command::Install { source, log_id }));
     }
 
-    /// Tells the log core which part of the log learners still need, if that has changed.
+    /// Tells the log core which log records the learners still need. Does nothing if `needed` is unchanged.
     pub(super) fn keep_log(&mut self, core: &mut Core, needed: Option<Zxid>) {
         if std::mem::replace(&mut self.log_kept, needed) != needed {
             core.emit(Action::Log(Command::Keep(needed)));

@@ -1,5 +1,5 @@
-//! Handles a member that may have lost acknowledged writes. This is suspected if the member has no data, or had no data
-//! when it last joined the ensemble.
+//! Handles a member that may have lost acknowledged writes. Such a loss is suspected if the member has no data, or had
+//! no data when it last joined the ensemble.
 //!
 //! A member without data may be new, or may have lost its disk. It collects the other servers' votes before it votes
 //! itself ([`Election::listen`](crate::election::Election::listen)). If the ensemble has data, the member saves a mark

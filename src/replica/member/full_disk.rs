@@ -4,7 +4,8 @@
 //! leader steps down only if its followers can form a quorum without it.
 //!
 //! A voter with a full disk *abstains* (sits out elections) for a while after it stops leading or following. Otherwise
-//! it would often win with the newest history or the highest id, or elect a leader that it then cannot follow.
+//! it would often win the election, because it has the newest history or the highest id. It could also help to elect a
+//! leader that it then cannot follow.
 //!
 //! A leader cannot know whether the other members have disk space. If all members share one full disk, each becomes
 //! leader and steps down in turn, at growing intervals.
@@ -20,10 +21,11 @@ const PATIENCE_TICKS: u32 = 2;
 const PATIENCE_FACTOR: u32 = 4;
 const PATIENCE_TICKS_MAX: u32 = 512;
 
-/// The length of a member's first abstention, in ticks. It is long enough for the other members to finish the election,
-/// but delays them only briefly if they need this member's vote. Each further abstention is twice as long, until the
-/// member serves clients again. The maximum is twice `initLimit`. A longer abstention would cost more time than voting
-/// could: a leader elected with this member's vote waits at most that long for the member to join.
+/// The number of ticks for which a member first sits out elections (abstains). This lets the other members finish the
+/// election, but delays them only briefly if they need this member's vote. Each further abstention is twice as long,
+/// until the member serves clients again. The maximum is twice `initLimit`, because abstaining for longer would cost
+/// more time than voting. If the member votes and then cannot join, the elected leader waits for it for at most twice
+/// `initLimit`.
 const ABSTENTION_TICKS: u32 = 2;
 /// Minimum time to sit out an election, as a multiple of `finalizeWait`. Without this minimum, a short `tickTime` would
 /// let the member return while the election is still running. The member would then win if it has the highest id (seed
@@ -42,9 +44,9 @@ pub(crate) struct FullDisk {
     step_downs: u32,
     /// The number of elections that this server has sat out since it last served clients.
     abstained: u32,
-    /// Until when this server sits out elections.
+    /// The time until which this server does not take part in elections.
     abstains_until: Option<Instant>,
-    /// Until when this server stays out of the ensemble for lack of memory.
+    /// The time until which this server stays out of the ensemble because it is low on memory.
     lacks_memory_until: Option<Instant>,
     /// Whether a full log is the only reason why this server sits out elections. If so, it takes part again as soon as
     /// the log has space.
@@ -58,9 +60,9 @@ impl FullDisk {
             self.since.get_or_insert(now);
         } else if self.since.take().is_some() {
             self.step_downs = 0;
-            // Rejoin elections only if the full log was the sole reason to sit them out. After a failed snapshot
-            // installation, for example, the reopened log reports space that it does not have (seed 875896 of the
-            // simulator).
+            // Rejoin elections only if the full log was the sole reason to sit them out. In other cases, the reported
+            // free space may be wrong. For example, after a failed snapshot installation, the reopened log reports
+            // space that it does not have (seed 875896 of the simulator).
             if std::mem::take(&mut self.is_for_log) {
                 self.abstains_until = None;
             }
@@ -83,7 +85,8 @@ impl FullDisk {
         self.abstains_until.max(self.lacks_memory_until)
     }
 
-    /// Starts an abstention from elections. It does not end early when the log has free space again.
+    /// Makes this server sit out elections for a while. The period runs to its end, even if the log has free space
+    /// again sooner.
     pub(super) fn abstain(&mut self, now: Instant, options: &MemberOptions) {
         let election = Duration::from_millis(options.finalize_wait_ms);
         let first = options.ticks(ABSTENTION_TICKS).max(election * ABSTENTION_ELECTIONS);
@@ -93,8 +96,8 @@ impl FullDisk {
         self.is_for_log = false;
     }
 
-    /// Starts sitting out elections if the log is full, unless this server already sits them out. Returns whether it
-    /// started.
+    /// Makes this server sit out elections if its log is full. Returns `false` if the log is not full, or if the server
+    /// is already sitting them out.
     pub(super) fn abstain_if_log_is_full(&mut self, now: Instant, options: &MemberOptions) -> bool {
         let is_due = self.since.is_some() && self.abstains_until.is_none();
         if is_due {
@@ -109,13 +112,14 @@ impl FullDisk {
         self.lacks_memory_until = Some(now + options.ticks(MEMORY_TICKS));
     }
 
-    /// Resets the abstention time to its initial length. Call it when the server starts serving clients, even if its
-    /// disk is still full.
+    /// Resets how long this server sits out elections to the initial duration. Call it when the server starts serving
+    /// clients, even if its disk is still full.
     pub(super) const fn note_serving(&mut self) {
         self.abstained = 0;
     }
 
-    /// Ends the periods of staying out of the ensemble whose time has run out.
+    /// Clears the expired timers that keep this member out of the ensemble: one for a full disk, one for lack of
+    /// memory.
     pub(super) fn tick(&mut self, now: Instant) {
         self.abstains_until.take_if(|until| now >= *until);
         self.lacks_memory_until.take_if(|until| now >= *until);

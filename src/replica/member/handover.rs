@@ -4,7 +4,7 @@ use crate::election::Outcome;
 use crate::ids::{Epoch, ServerId};
 use crate::replica::event::DialId;
 
-/// Facts from earlier roles that shape the next election and the role after it.
+/// Information from this server's earlier roles that affects its next election and its next role.
 #[derive(Default)]
 pub(crate) struct Handover {
     /// The server to accept as leader without an election. It is set when a reconfiguration names the next leader, or
@@ -26,7 +26,7 @@ impl Handover {
         self.designated
     }
 
-    /// Names the next leader. With `None`, an election follows.
+    /// Sets the designated next leader. `None` means that an election must choose the leader.
     pub(super) const fn designate(&mut self, leader: Option<ServerId>) {
         self.designated = leader;
     }

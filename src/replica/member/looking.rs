@@ -38,9 +38,9 @@ impl Looking {
             "a voting member must have applied its whole log and logged every applied record"
         );
         cx.stats.count_election();
-        // Vote with at least the epoch of the last record: this server must have synchronized with that epoch's leader.
-        // With a lower epoch, a server with an older history could win. That leader would then learn from ACKEPOCH that
-        // this server is ahead.
+        // This server must have synchronized with the leader that created its last record, so vote with at least that
+        // record's epoch. With a lower epoch, a server with an older history could win. The winner would then learn
+        // from ACKEPOCH that this server is ahead.
         let current = epochs.current.max(log_end.epoch());
         if let Some(leader) = take_designated(cx) {
             cx.election.designate(leader, log_end, current);

@@ -28,7 +28,7 @@ pub struct EnsembleOptions {
     pub sync_limit: u32,
     /// The initial delay before an election vote is resent, in milliseconds (`fastleader.minNotificationInterval`).
     pub notification_min_ms: u64,
-    /// `fastleader.maxNotificationInterval`, milliseconds.
+    /// The maximum delay before an election vote is resent, in milliseconds (`fastleader.maxNotificationInterval`).
     pub notification_max_ms: u64,
     /// How long a server whose vote has a quorum waits for a better vote, in milliseconds (`finalizeWait`).
     pub finalize_wait_ms: u64,

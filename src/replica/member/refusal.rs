@@ -18,7 +18,7 @@ pub(crate) enum Refusal {
     None,
     /// The member does not look for a leader.
     Waiting { until: Instant, wait: Duration },
-    /// The member looks for a leader again, but does not vote.
+    /// The backoff has ended. The member looks for a leader again, but does not vote.
     Retrying { wait: Duration },
 }
 

@@ -32,16 +32,17 @@ pub(super) fn take_truncated(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded) 
     cx.core.room_mut().restart();
     cx.history.truncate(zxid);
     if cx.history.last_record() != zxid {
-        // The in-memory history does not end where the log ends, so reset it. This happens after a failed snapshot
-        // installation.
+        // After a failed snapshot installation, the in-memory history may not end where the log ends. Reset it in that
+        // case.
         cx.history.reset(zxid);
     }
 }
 
-/// Replaces the in-memory state, and returns the tree version to save as a snapshot. In the new state,
-/// `/zookeeper/config` may hold a configuration that is newer than the active one. This function creates the version
-/// before it overwrites that znode with the active configuration. The snapshot therefore keeps the newer configuration.
-/// A server that cannot save its configuration files recovers the configuration from that snapshot on restart.
+/// Replaces the in-memory state, and returns the tree version to save as a snapshot. The new state's
+/// `/zookeeper/config` may hold a newer configuration than the active one, and this function overwrites that znode with
+/// the active configuration. The returned version is created before that, so the snapshot keeps the newer
+/// configuration. A server that cannot save its configuration files needs the snapshot to recover the configuration on
+/// restart.
 fn replace_state(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded, source: DataSource) -> Version {
     let now = cx.now();
     cx.core.pipeline_mut().install(state.tree, state.sessions, zxid, now);

@@ -31,7 +31,7 @@ use crate::zab::{History, LearnerStatus};
 /// in flight. A leader needs more, because reaching a quorum takes longer than a disk sync.
 const BATCHES_IN_FLIGHT_MAX: usize = 4;
 
-/// What an ensemble member has in addition to the [`Core`].
+/// The state that an ensemble member needs in addition to the [`Core`].
 pub(crate) struct Member {
     role: Role,
     options: MemberOptions,
@@ -145,8 +145,8 @@ impl Member {
     }
 
     pub(crate) fn touch(&self, core: &mut Core, connection: ConnectionId, session: SessionId, at: Instant) {
-        // Keep the connection open until its `closeSession` is answered. That response may wait for the disk. For a
-        // learner's local session, it may also wait for the leader's responses to earlier requests.
+        // If the session has ended, keep its connection open until `closeSession` is answered. That response may wait
+        // for the disk. For a learner's local session, it may also wait for the leader's responses to earlier requests.
         clients::touch(core, connection, session, at, || match &self.role {
             Role::Settling => true,
             Role::Looking(looking) => !looking.is_read_only(),

@@ -7,7 +7,7 @@ use crate::replica::message::{EnsembleReport, Standing, SyncCounts};
 /// The statistics in [`EnsembleReport`] that are kept when the member changes its role.
 #[derive(Default)]
 pub(crate) struct Stats {
-    /// The epoch of the leader under which this member serves or served last.
+    /// The epoch in which this member currently serves, or last served.
     epoch: Epoch,
     elections: u64,
     election_ms: Option<u64>,

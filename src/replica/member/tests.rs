@@ -61,7 +61,7 @@ struct World {
     stood: BTreeMap<i64, Standing>,
     /// By server: the zxid and the session count of each requested snapshot.
     snapshots: BTreeMap<i64, Vec<(Zxid, usize)>>,
-    /// If set, reports that a snapshot was installed are held back here, to simulate a slow installation.
+    /// If set, this list holds back the events that report an installed snapshot. This simulates a slow installation.
     installing: Option<Vec<Event>>,
     /// Whether learners see their leader as an Apache server, which accepts no keepalives and does not wait for a
     /// snapshot installation.
@@ -357,7 +357,8 @@ impl World {
         }
         if self.has_apache_learners && bytes.starts_with(&crate::wire::quorum::PacketType::FOLLOWERINFO.0.to_be_bytes())
         {
-            // Keep the type, zxid, length, and the 20 payload bytes that Apache also sends.
+            // Shorten FOLLOWERINFO to Apache's format, which has only 20 bytes of payload after the type, zxid and
+            // length.
             let len = i32::from_be_bytes(*bytes[12..].first_chunk().expect("a length")) as usize;
             bytes.drain(36..16 + len);
             bytes[12..16].copy_from_slice(&20_i32.to_be_bytes());
@@ -398,7 +399,7 @@ impl World {
         self.answers(id)
     }
 
-    /// Takes the responses that this server's shard has received since the last call.
+    /// Takes the responses that the shard of server `id` has received since the last call.
     fn answers(&mut self, id: i64) -> Vec<(ReplyKind, Vec<u8>)> {
         let mut replies = Vec::new();
         for message in self.told.remove(&id).unwrap_or_default() {
@@ -563,7 +564,7 @@ fn a_snapshot_abandoned_on_step_down_does_not_block_the_next_snapshot() {
     for number in 1..=20 {
         world.create(3, session, number, &format!("/{number}"));
     }
-    // No follower acknowledges, and the leader continues until it times out.
+    // Stop the followers. The leader gets no acknowledgments, but keeps proposing until it times out.
     world.up = BTreeSet::from([3]);
     for number in 21..=60 {
         let (bodies, item) = creation(session, number, &format!("/{number}"), b"data");
@@ -637,7 +638,8 @@ fn a_sync_waits_until_a_quorum_confirms_the_leader() {
     assert_eq!((world.answers(3).len(), pending(&world)), (1, 0));
 }
 
-/// ZOOKEEPER-1277: an epoch can run out in the middle of any operation that creates several transactions at once.
+/// ZOOKEEPER-1277: an epoch can run out of zxids in the middle of any operation that creates several transactions at
+/// once.
 #[test]
 fn zookeeper_1277_session_expiry_continues_in_the_next_epoch_after_zxid_exhaustion() {
     for left in 0..3 {
@@ -749,7 +751,8 @@ fn a_large_backlog_received_during_snapshot_installation_is_accepted() {
             let (bodies, item) = creation(session, number, &format!("/{number}"), &data);
             let now = world.now();
             world.servers.get_mut(&3).unwrap().handle(now, Event::Shard(ShardBatch { bodies, items: vec![item] }));
-            // Keep this short: all writes together must take less time than the leader waits for a silent member.
+            // Advance the time only a little. All writes together must finish before the leader times out a silent
+            // member.
             world.run(50);
         }
     };
@@ -915,7 +918,7 @@ fn a_snapshot_replaces_an_untruncatable_log_with_only_two_servers_left() {
 }
 
 /// A learner whose log cannot be truncated needs a snapshot, even if the leader has no data. The learner requests the
-/// snapshot by hiding its history. The leader must not mistake it for a learner that has no history.
+/// snapshot by hiding its history. The leader must not treat this learner as one that really has no history.
 #[test]
 fn a_snapshot_replaces_an_untruncatable_log_even_if_the_leader_is_empty() {
     let mut world = World::new();

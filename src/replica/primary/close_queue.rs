@@ -24,14 +24,14 @@ pub(crate) struct Endings {
     line: VecDeque<SessionId>,
     /// Pending close requests per session, in arrival order.
     askers: BTreeMap<SessionId, VecDeque<Asker>>,
-    /// The last transaction created to close a session.
+    /// The zxid of the newest transaction that was created to close a session.
     last: Zxid,
     /// The number of ephemerals deleted by close requests that bypassed the queue. Only transactions after the zxid
     /// `spent_after` are counted.
     spent: usize,
     spent_after: Zxid,
-    /// The cutoff time for expiry. Sessions that had timed out by then are expired one at a time. A session survives if
-    /// its client becomes active before the server gets to it.
+    /// The cutoff time for expiry. The server closes the sessions that had timed out by this time, one after another. A
+    /// session survives if its client becomes active before the server closes it.
     due: Instant,
     /// Whether the last attempt to close a session failed for lack of log space. The next attempt follows when there is
     /// more space, or at the next tick.
@@ -59,9 +59,9 @@ impl Endings {
     }
 
     /// Returns whether a session with this many `ephemerals` may bypass the queue and close at once. If so, its
-    /// ephemerals count against `budget`, which limits the total for all sessions that bypass the queue. The total is
-    /// reset once the first of the counted closes has been published. `last` is the zxid of the newest transaction, and
-    /// `published` is the newest zxid that clients see.
+    /// ephemerals are added to a running total, which `budget` limits. The total is reset once clients can see the
+    /// first close that it includes. `last` is the zxid of the newest transaction, and `published` is the newest zxid
+    /// that clients see.
     pub(super) fn spend(&mut self, ephemerals: usize, budget: usize, last: Zxid, published: Zxid) -> bool {
         if self.spent == 0 || published > self.spent_after {
             (self.spent, self.spent_after) = (ephemerals, last);
@@ -140,7 +140,7 @@ impl Endings {
         self.waits_for_room = !has_room;
     }
 
-    /// Allows a retry, because the log may have more space.
+    /// Allows another attempt to close a session that the log had no space for. The log may have more space now.
     pub(crate) const fn retry(&mut self) {
         self.waits_for_room = false;
     }

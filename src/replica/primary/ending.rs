@@ -2,10 +2,10 @@
 //!
 //! Sessions are closed in steps, which this module calls *turns*. One turn deletes at most as many ephemerals as a
 //! single transaction may delete. The next turn starts when this turn's transactions are published. So other requests
-//! run in between, and the shards do not lag far behind. A session with too many ephemerals for one turn waits in a
-//! queue between its turns, so that it does not delay other sessions. A `closeSession` for a session with fewer
-//! ephemerals normally bypasses the queue. Once such requests have together deleted as many ephemerals as one turn
-//! allows, further `closeSession` requests are queued too.
+//! run in between, and the shards do not lag far behind. A session that needs several turns waits in a queue between
+//! them, so that it does not delay other sessions. If one turn is enough, a `closeSession` request normally bypasses
+//! the queue. But the requests that bypass the queue share one turn's limit on deletions. Once that limit is reached,
+//! further requests are queued too.
 
 use super::close_queue::Asker;
 use super::{Primary, has_room_for_session, transact_unanswered};
@@ -61,7 +61,7 @@ pub(crate) fn continue_endings<P: Primary>(primary: &mut P, core: &mut Core) -> 
     let mut left = core.pipeline().options().ending_step.max(1);
     let mut in_line = primary.endings().len();
     while left > 0 {
-        // Each queued session gets one transaction. Newly expired sessions come after the queued ones.
+        // Give each queued session one transaction, then continue with sessions that have newly expired.
         let next = if in_line > 0 { primary.endings().pop() } else { expire_next(primary, core) };
         in_line = in_line.saturating_sub(1);
         let Some(session) = next else { break };

@@ -18,7 +18,8 @@ pub(crate) fn maintain<P: Primary>(primary: &mut P, core: &mut Core) -> Result<(
     containers_max.map_or(Ok(()), |most| remove_containers(primary, core, most))
 }
 
-/// Removes up to `most` empty containers and TTL znodes whose time has passed (Apache's `ContainerManager`).
+/// Removes empty containers and expired TTL znodes (Apache's `ContainerManager`). One call removes no more than `most`
+/// znodes.
 fn remove_containers<P: Primary>(primary: &mut P, core: &mut Core, most: usize) -> Result<(), P::Stop> {
     let now = core.now().wall;
     for path in core.pipeline().container_candidates(now).into_iter().take(most) {

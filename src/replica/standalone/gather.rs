@@ -1,13 +1,13 @@
 //! Adaptive group commit: briefly delays a batch when clients are likely to write again.
 //!
 //! Clients that each wait for one response before their next write tend to split into two alternating groups. One
-//! group's writes collect while the other's batch is in flight, so each client waits for two disk syncs. If the clients
-//! that were just answered write again in less time than a sync takes, waiting for them is faster. One sync then serves
-//! both groups, and the device does half the work.
+//! group's writes queue up while the other group's batch is being written, so each client waits for two disk syncs. If
+//! the clients that were just answered write again in less time than a sync takes, waiting for them is faster. One sync
+//! then serves both groups, and the device does half the work.
 //!
 //! So the replica holds (delays) the next batch until it has gained as many records as the previous batch had. The
 //! delay is at most 80% of the time that the previous batch took, because waiting for a whole sync gains nothing.
-//! Holding helps only if the clients write again in time. They do not if they pause between requests, send at a fixed
+//! Holding helps only if the clients write again in time. It fails if clients pause between requests, send at a fixed
 //! rate, or send more requests than the cores can handle during the delay. When holding keeps failing, the replica
 //! holds fewer and fewer batches, down to one in [`SKIP_MAX`].
 //!
@@ -23,9 +23,9 @@ use crate::time::Instant;
 
 /// The longest time for which a batch is held, however slow the disk is.
 const HOLD_MAX: Duration = Duration::from_micros(500);
-/// A batch is delayed only if it is expected to reach at most this many records, because delaying larger batches lowers
-/// throughput. With 8 clients, one shared sync after a delay gave the same throughput as two syncs without a delay.
-/// With 100 clients, the delay lowered throughput by 10%.
+/// A batch is delayed only if its expected number of records is at most this limit. Delaying larger batches lowers
+/// throughput. In measurements, the delay did not change throughput with 8 clients, but lowered it by 10% with 100
+/// clients.
 const RECORDS_MAX: u64 = 16;
 /// The maximum backoff, in batches. If a held batch does not receive its expected writes, at most this many later
 /// batches are written without a delay.
@@ -44,15 +44,16 @@ pub(super) struct Gathering {
     /// them.
     answered: Option<(u64, Duration)>,
     hold: Option<Hold>,
-    /// Remaining batches that skip the delay.
+    /// The number of upcoming batches that will not be delayed.
     skip: u32,
     /// The value that `skip` gets the next time that a batch is delayed but the clients do not write again in time.
     skip_next: u32,
-    /// Correct predictions since the last failure or the last halving of the backoff.
+    /// The number of held batches in a row that received their expected writes in time. It restarts at zero when the
+    /// backoff is halved.
     came_true: u32,
 }
 
-/// What the next batch waits for.
+/// A delay of the next batch. It ends when the batch has `records` records, or at the time `until`.
 #[derive(Clone, Copy, Debug)]
 struct Hold {
     records: u64,
@@ -67,7 +68,8 @@ impl Gathering {
         self.answered = Some((records, took));
     }
 
-    /// Whether to delay the open batch, which has `records` so far. Call it whenever no batch is in flight.
+    /// Whether to delay the open batch. `records` is the number of records in that batch so far. Call this whenever no
+    /// batch is in flight.
     pub(super) fn holds(&mut self, records: u64, now: Instant) -> bool {
         if let Some((answered, took)) = self.answered.take() {
             self.hold = None;
@@ -156,8 +158,8 @@ mod tests {
         }
     }
 
-    /// A batch may be delayed for writes that then do not arrive in time. This must cost little throughput, regardless
-    /// of the clients' timing.
+    /// The replica may delay a batch to wait for more writes. Even if those writes do not arrive in time, the delay
+    /// must cost little throughput, regardless of the clients' timing.
     #[test]
     fn holding_batches_costs_little_throughput_for_any_client_timing() {
         let end = Instant(2_000_000);

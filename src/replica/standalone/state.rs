@@ -26,7 +26,7 @@ pub(crate) struct Standalone {
 }
 
 impl Standalone {
-    /// Handles a report of the log. Other events concern only ensemble members.
+    /// Handles a report from the log core. Ignores other events, which concern only ensemble members.
     pub(crate) fn handle(&mut self, core: &mut Core, event: Event) {
         match event {
             Event::Log(Report::Durable { through, .. }) => self.handle_durable(core, through),

@@ -228,7 +228,7 @@ impl Log {
         errors
     }
 
-    /// Reports `more` bytes of log space, and whether the disk is full.
+    /// Tells the replica that the log has space for `more` additional bytes, and whether the disk is full.
     fn room(&mut self, replica: &mut Replica, now: Now, more: u64, full: bool) {
         self.admit_through = self.given + more;
         replica.handle(now, Event::room(self.admit_through, full));

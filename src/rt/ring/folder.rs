@@ -21,7 +21,7 @@ pub const LOCK_FILE: &str = ".zoo-server.lock";
 pub struct Options {
     /// Whether to try O_DIRECT before falling back to buffered I/O.
     pub direct: bool,
-    /// How writes are made durable; `None` chooses by device.
+    /// How writes are made durable. With `None`, the method is chosen to suit the device.
     pub durability: Option<Durability>,
     /// How long [`Disk::wait`](crate::storage::disk::Disk::wait) polls before it sleeps. Spinning takes a whole core,
     /// so use it only if one is free.
@@ -68,7 +68,7 @@ pub enum OpenError {
     /// Another server has locked the folder.
     #[error("the data folder {folder} is in use by {owner}: two servers must not share one", folder = folder.display())]
     Locked {
-        /// The folder.
+        /// The path of the locked data folder.
         folder: PathBuf,
         /// The lock's owner, if known, for example "process 4711".
         owner: String,

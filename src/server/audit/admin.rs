@@ -14,7 +14,7 @@ use crate::wire::acl::Id;
 
 /// Records one request for an admin command.
 pub struct AdminRecorder {
-    /// `None` if the audit log is disabled.
+    /// The queue of audit records, or `None` if the audit log is disabled.
     queue: Option<Arc<Queue>>,
     command: &'static str,
     client: Arc<Client>,

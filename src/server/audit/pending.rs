@@ -68,7 +68,7 @@ struct Backlog {
     abandoned: usize,
     requests: VecDeque<Request>,
     bytes: usize,
-    /// The start of the current wait for a response. It is reset by each response, by a request that enters the empty
+    /// When the current wait for a response began. It is reset when a response arrives, when a request enters the empty
     /// queue, and when the requests are abandoned.
     since: Instant,
 }
@@ -124,8 +124,8 @@ impl Pending {
     }
 
     /// If the pending requests exceed [`BYTES_MAX`], abandons all requests of the connections with the most pending
-    /// bytes. This is expensive, because it visits every connection. So each run frees at least half of the pending
-    /// bytes, which delays the next run.
+    /// bytes. Finding those connections is expensive, because it visits every connection. To make this rare, each run
+    /// frees at least half of the pending bytes.
     pub(super) fn abandon_excess(&mut self, now: Instant) -> Vec<Audited> {
         if self.bytes <= BYTES_MAX {
             return Vec::new();

@@ -35,7 +35,8 @@ struct State {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum Phase {
-    /// The writer gets no records yet, because `serverStart` must be the first line.
+    /// The server is starting. Records are held back from the writer, because `serverStart` must be the first line of
+    /// the audit log.
     #[default]
     Starting,
     Open,
@@ -60,7 +61,7 @@ pub(super) struct Batch {
     /// The number of records that did not fit.
     pub(super) dropped: u64,
     bytes: usize,
-    /// Bytes of records by client address. The server's own records share the key `None`.
+    /// The total size of the records of each client address, in bytes. The server's own records share the key `None`.
     by_network: HashMap<Option<IpAddr>, usize>,
     by_session: HashMap<SessionId, usize>,
 }

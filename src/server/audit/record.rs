@@ -40,7 +40,7 @@ pub(super) struct Client {
     /// The client's session, or [`SessionId::NONE`] for a client of the admin port.
     pub(super) session: SessionId,
     pub(super) address: Option<IpAddr>,
-    /// Its user names, separated by commas.
+    /// The client's user names, separated by commas.
     pub(super) users: String,
 }
 

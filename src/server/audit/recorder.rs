@@ -17,7 +17,8 @@ use crate::time::Instant;
 use crate::wire::header::ReplyHeader;
 use crate::wire::jute::Reader;
 
-/// The interval between checks for overdue requests and dropped records.
+/// The interval between two checks for requests that have waited too long for a response, and for dropped audit
+/// records.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The capacity, in records, to which the buffers shrink after a burst.
@@ -76,7 +77,8 @@ impl Recorder {
         self.record_abandoned(excess);
     }
 
-    /// Records the answered requests and the deleted ephemerals of a batch, in the order of their transactions.
+    /// Creates audit records for a published batch: for the requests that it answers and the ephemerals that it
+    /// deletes. The records are in transaction order.
     pub(in crate::server) fn published(&mut self, published: &Published) {
         for segment in &published.segments {
             for reply in segment.replies.iter().flatten() {

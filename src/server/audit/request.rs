@@ -14,7 +14,7 @@ use crate::wire::stat::Stat;
 /// The operations of one request. Each operation becomes one line of the audit log.
 pub(super) type Operations = SmallVec<[Operation; 1]>;
 
-/// The operations that a request asks for. `None` if such requests are not audited.
+/// Decodes the operations to audit from a request. Returns `None` if such requests are not audited.
 pub(super) fn operations(op: OpCode, body: &[u8]) -> Option<Operations> {
     let reader = &mut Reader::new(body);
     let operation = match op {

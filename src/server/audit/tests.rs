@@ -35,7 +35,7 @@ fn line(format: Format, record: &Record) -> String {
     line
 }
 
-/// A recorder whose requests all have the same xid, as an attacker's might.
+/// A test fixture that feeds requests to a recorder. It gives all requests the same xid, as an attacker might.
 struct Rig {
     recorder: Recorder,
     queue: Arc<Queue>,

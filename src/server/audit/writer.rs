@@ -33,8 +33,7 @@ const CHUNK_BYTES: usize = libc::PIPE_BUF;
 pub struct Options {
     /// Where the lines go.
     pub destination: Destination,
-    /// Maximum total size of the queued records. The batch that is being written does not count towards this limit, and
-    /// may be just as large.
+    /// Text or JSON.
     pub format: Format,
     /// Maximum size of the records that wait in the queue. The batch that is being written may take the same amount of
     /// memory in addition.
@@ -44,7 +43,7 @@ pub struct Options {
 /// Where the audit log is written.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Destination {
-    /// A file. If no `Rotation` is given, the file grows until another program rotates it.
+    /// The process's standard output.
     StandardOutput,
     /// A file. If no `Rotation` is set, the file grows until another program rotates it.
     File(PathBuf, Option<Rotation>),
@@ -59,7 +58,8 @@ impl fmt::Display for Destination {
     }
 }
 
-/// An open audit log. Dropping it records the server's stop, or its failure to start, and waits briefly for the writer.
+/// An open audit log. Dropping it records that the server stopped or failed to start. The drop then waits briefly for
+/// the writer thread.
 #[derive(Debug)]
 pub struct AuditLog {
     queue: Arc<Queue>,

@@ -99,7 +99,7 @@ impl Ensemble {
     /// Waits up to `timeout` for a leader, and returns its index.
     ///
     /// # Errors
-    /// [`ErrorKind::NoLeader`](crate::ErrorKind::NoLeader).
+    /// [`ErrorKind::NoLeader`](crate::ErrorKind::NoLeader) if there is still no leader after `timeout`.
     pub fn leader(&self, timeout: Duration) -> Result<usize, Error> {
         self.group().leader(timeout)
     }

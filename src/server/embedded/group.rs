@@ -1,5 +1,5 @@
-//! The servers that [`ZookeeperServer`](crate::ZookeeperServer) and [`Ensemble`](crate::Ensemble) handles share: one
-//! standalone server, or all members of an ensemble.
+//! A group of embedded servers: one standalone server, or all members of an ensemble. The handles
+//! [`ZookeeperServer`](crate::ZookeeperServer) and [`Ensemble`](crate::Ensemble) share such a group.
 //!
 //! Each server has its own lock. No thread holds two of them, or holds one while it waits for a response.
 
@@ -137,7 +137,7 @@ impl Group {
         self.wait_for(self.settings.timeout, || self.nodes.iter().all(is_settled).then_some(()))
     }
 
-    /// Restarts the leader, and returns the index of the next one.
+    /// Forces an election by restarting the leader. Returns the index of the new leader.
     pub(super) fn election(&self) -> Result<usize, Error> {
         let timeout = self.settings.timeout;
         let old_leader = self.leader(timeout)?;

@@ -123,7 +123,7 @@ impl ZookeeperServer {
     /// Returns a znode's data and stat. The result reflects every write that any member acknowledged before this call.
     ///
     /// # Errors
-    /// [`ErrorKind::NoNode`].
+    /// [`ErrorKind::NoNode`] if the znode does not exist.
     pub fn get(&self, path: &str) -> Result<(Vec<u8>, Stat), Error> {
         self.read(path, |client| client.get(path)).map_err(|kind| Error::new("get", path, kind))
     }
@@ -131,7 +131,7 @@ impl ZookeeperServer {
     /// Returns the names of a znode's children, sorted. The result is as recent as that of [`get`](Self::get).
     ///
     /// # Errors
-    /// [`ErrorKind::NoNode`].
+    /// Returns [`ErrorKind::NoNode`] if the znode does not exist.
     pub fn children(&self, path: &str) -> Result<Vec<String>, Error> {
         let found = self.read(path, |client| client.children(path));
         let mut names = found.map_err(|kind| Error::new("list", path, kind))?;

@@ -102,7 +102,8 @@ impl Storage {
     /// Deletes a znode, whatever its version.
     ///
     /// # Errors
-    /// [`ErrorKind::NoNode`], [`ErrorKind::NotEmpty`], or an error of any write (see [`Storage::set`]).
+    /// [`ErrorKind::NoNode`], [`ErrorKind::NotEmpty`], or one of the errors that all writes can return (see
+    /// [`Storage::set`]).
     pub fn delete(&mut self, path: &str) -> Result<(), Error> {
         self.write(|tree| tree.delete(path)).map_err(|kind| Error::new("delete", path, kind))
     }

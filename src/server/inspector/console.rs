@@ -15,9 +15,9 @@ use crate::wire::acl::Id;
 /// An open client port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientPort {
-    /// Its listen address.
+    /// The address on which the port listens.
     pub address: SocketAddr,
-    /// Whether it accepts clients without TLS.
+    /// Whether the port accepts clients without TLS.
     pub accepts_plaintext: bool,
     /// Whether the port accepts TLS clients.
     pub accepts_tls: bool,

@@ -24,8 +24,8 @@ pub(super) struct LearnerMeter(BTreeMap<ServerId, (LearnerFigures, Probe)>);
 struct Probe {
     link: Option<LinkId>,
     pushed_bytes: u64,
-    /// One byte that is tracked to measure the wait in the send queue: its offset in the connection's output, and when
-    /// it was queued.
+    /// A sampled byte that has not been sent yet: its offset in the connection's output, and when it was queued. It is
+    /// used to measure the wait in the send queue.
     unsent: Option<(u64, Instant)>,
     /// The sampled proposal whose ACK has not arrived yet: its zxid, and when it was sent.
     unacked: Option<(Zxid, Instant)>,

@@ -11,7 +11,7 @@ use crate::time::Instant;
 
 #[derive(Default)]
 pub(super) struct LogMeter {
-    /// Batches that are not durable yet. Their number is bounded, because the replica can only fill the disk space that
+    /// Batches that are not durable yet. Their number is bounded, because the replica writes only into disk space that
     /// the log has granted it.
     pending: VecDeque<Pending>,
     pending_records: u64,

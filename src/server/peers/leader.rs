@@ -25,8 +25,8 @@ use crate::rt::executor::{sleep, spawn_local};
 use crate::rt::resolver::Resolver;
 use crate::rt::socket::Stream;
 
-/// A learner gives up connecting to the leader after this many pauses of the full `dial_pause`. The shorter pauses
-/// between the first attempts do not count.
+/// The pause between attempts to connect to the leader grows up to `dial_pause`. The learner gives up after this many
+/// pauses of that maximum length.
 const WHOLE_PAUSES: u32 = 5;
 
 /// The first pause between two attempts to connect. Later pauses double, up to the configured `dial_pause`.
@@ -73,7 +73,7 @@ impl Leader {
         spawn_local(async move { this.run(id, leader).await });
     }
 
-    /// Closes the connection and discards its pending events.
+    /// Closes the connection to the leader and discards that connection's unhandled events.
     pub(super) fn hang_up(&self, id: DialId) {
         let mut dial = self.dial.borrow_mut();
         if dial.as_ref().is_none_or(|dial| dial.id != id) {
@@ -160,7 +160,7 @@ impl Leader {
     }
 
     /// Reports to the replica that connecting to the leader failed, or that the connection was lost. Does nothing if
-    /// the dial `id` was canceled or replaced.
+    /// the connection attempt `id` was canceled or replaced.
     fn lost(&self, id: DialId) {
         let mut dial = self.dial.borrow_mut();
         if dial.as_ref().is_none_or(|dial| dial.id != id) {

@@ -42,7 +42,7 @@ pub(super) struct Links {
     /// Closed links, which may still have something to send.
     ending: RefCell<Vec<Rc<Outbox>>>,
     next: Cell<u32>,
-    /// Links with something to flush.
+    /// The links that have buffered output to flush.
     dirty: RefCell<Vec<LinkId>>,
     /// One signal for each address on which the port is open. Setting a signal closes that address's listener.
     ports: RefCell<Vec<Rc<Signal>>>,
@@ -121,8 +121,8 @@ impl Links {
             match listener.accept().await {
                 Ok(accepted) => {
                     self.opened(Rc::new(Stream::adopt(accepted)));
-                    // Before accepting another link, wait until the replica has seen this one. The replica can then
-                    // close excess links first.
+                    // Wait until the replica has seen this link, so that it can close excess links before the next one
+                    // is accepted.
                     self.events.taken().await;
                 }
                 Err(error) => {

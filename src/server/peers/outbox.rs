@@ -1,4 +1,5 @@
-//! The ordered send queue of one connection: packets, streams (snapshots and log ranges), and finally the close.
+//! The ordered send queue of one connection. It holds packets, streams (snapshots and log ranges), and finally a
+//! request to close the connection.
 //!
 //! All packets that the replica queues in one turn of its event loop are sent with one system call. A writer task is
 //! only needed for streams, and for data that the kernel does not accept at once. The queue is bounded in bytes. A peer

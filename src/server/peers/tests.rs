@@ -1,4 +1,5 @@
-//! Tests [`Peers`] over loopback sockets. Several servers run on one executor, and the test plays the others.
+//! Tests [`Peers`] over loopback sockets. Several servers run on one executor, and the test itself simulates the
+//! remaining servers.
 
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
@@ -383,7 +384,8 @@ fn a_broken_connection_is_redialed_while_earlier_dials_are_pending() {
         let options = PeerOptions { connect_timeout: CONNECT_TIMEOUT, ..options(1, &members) };
         let server = Server::start(options, vec![own]);
         server.notify(9, b"vote");
-        // Each iteration drops its connection, so the server redials the silent host. None of those attempts completes.
+        // Each iteration closes its connection, so the server redials peer 9. That peer's port does not answer yet, so
+        // none of those attempts completes.
         for _ in 0..4 {
             let mut other = Other::dial(own_port, 9, their_port).await;
             assert_eq!(other.vote().await.as_deref(), Some(&b"vote"[..]));
@@ -393,7 +395,7 @@ fn a_broken_connection_is_redialed_while_earlier_dials_are_pending() {
     });
 }
 
-/// Waits until the port at this address is open, or closed.
+/// Waits until the port at `address` accepts connections. If `is_open` is false, waits until it refuses them.
 async fn becomes(is_open: bool, address: SocketAddr) {
     let change = async {
         while Stream::connect(address, LIMIT).await.is_ok() != is_open {
@@ -705,7 +707,7 @@ fn a_leader_is_dialled_until_it_opens_its_port() {
         stream.write_all(b"leader").await.expect("written");
         assert!(matches!(server.next().await, Event::LeaderBytes(DialId(1), bytes) if bytes == b"leader"));
 
-        // After a new dial or a hang-up, the old connection produces no more events.
+        // Once the server reconnects to the leader or hangs up, the old connection produces no more events.
         stream.write_all(b"too late").await.expect("written");
         server.peers.dial(DialId(2), ServerId(2));
         let accepted = timeout(LIMIT, leader.accept()).await.expect("in time").expect("a connection");

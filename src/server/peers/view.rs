@@ -50,7 +50,7 @@ impl View {
         is_in(&known.committed) || known.last_seen.as_ref().is_some_and(is_in)
     }
 
-    /// The members of the committed configuration and of the last seen one. An id may appear twice.
+    /// The members of the committed configuration and of the proposed one (`last_seen`). An id may appear twice.
     pub(super) fn members(&self) -> Vec<ServerId> {
         let known = self.known.borrow();
         let newer = known.last_seen.iter().flat_map(|newer| newer.members.keys());

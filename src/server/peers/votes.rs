@@ -42,10 +42,10 @@ const HANDSHAKES_MAX: usize = 64;
 /// configuration.
 const STRANGERS_MAX: usize = 16;
 
-/// Maximum number of votes processed per read. The newest are kept.
+/// The maximum number of votes that are processed per socket read. If a read returns more, the oldest are dropped.
 const BURST_MAX: usize = 16;
 
-/// Pause after a read with more than `BURST_MAX` votes.
+/// How long to stop reading from a peer after one read has returned more than `BURST_MAX` votes.
 const BURST_PAUSE: Duration = Duration::from_millis(10);
 
 /// The pause between dials starts at `PAUSE_MIN` and doubles up to `PAUSE_MAX`.
@@ -98,15 +98,15 @@ struct Peer {
     connection: Option<Rc<Connection>>,
     /// The signal that wakes the task that dials this server, if such a task is running.
     dialler: Option<Rc<Signal>>,
-    /// Counts the running connection attempts (dials) to this peer. Each dial holds a clone of this `Rc`, and sets the
-    /// signal when it ends. A plain counter would go wrong if the peer is removed and added again: old dials would
-    /// change the new entry's count.
+    /// A signal that each connection attempt (dial) to this peer sets when it ends. Each dial holds a clone of this
+    /// `Rc`, so the reference count gives the number of running dials. A plain counter would go wrong if the peer is
+    /// removed and added again: old dials would change the new entry's count.
     dials: Rc<Signal>,
     /// The addresses from the peer's handshake. They are tried if the configured ones fail.
     announced: Vec<HostPort>,
     is_unreachable_told: bool,
-    /// The sequence number of the peer's connection. When a server outside the configuration must be evicted, this
-    /// number identifies the oldest one.
+    /// A sequence number that records when this peer was added. It identifies the oldest peer when a peer outside the
+    /// configuration must be evicted.
     came: u64,
 }
 
@@ -245,7 +245,8 @@ impl Votes {
     /// Sends a vote, replacing any unsent one.
     pub(super) fn notify(self: &Rc<Self>, to: ServerId, bytes: Arc<[u8]>) {
         let mut peers = self.peers.borrow_mut();
-        // A disconnected server outside the configuration has no entry and cannot be dialed.
+        // Drop the vote if the recipient has no entry. Such a server is not connected and is outside the configuration,
+        // so it cannot be dialed.
         let Some(peer) = peers.get_mut(&to) else { return };
         peer.unsent = Some(bytes);
         match &peer.connection {
@@ -271,7 +272,7 @@ impl Votes {
         loop {
             let (dials, may_dial) = {
                 let mut peers = self.peers.borrow_mut();
-                // Exit if the server was removed. If it was added again since, a newer task dials it.
+                // Exit if the server was removed. If it has been added back, a newer task connects to it.
                 let Some(peer) = peers.get_mut(&to).filter(|peer| peer.is_dialled_by(&hurry)) else { return };
                 if peer.connection.is_some() || peer.unsent.is_none() {
                     peer.dialler = None;
@@ -305,7 +306,8 @@ impl Votes {
                 continue;
             }
             if !self.peers.borrow().get(&to).is_some_and(|peer| peer.is_dialled_by(&hurry)) {
-                // The server was removed, and perhaps added again, during the dial. The result no longer applies.
+                // The peer was removed, and perhaps added again, while this server was dialing it. The dial's result is
+                // obsolete.
                 return;
             }
             let left_alone = match outcome.borrow_mut().take() {
@@ -314,8 +316,8 @@ impl Votes {
                 Some(Err(error)) => {
                     self.tell_unreachable(to, &error);
                     if !self.is_member(to) {
-                        // Remove this unreachable non-member, because only a limited number of non-members can have an
-                        // entry.
+                        // Forget this unreachable non-member, because `peers` may hold only a limited number of
+                        // non-members.
                         self.peers.borrow_mut().remove(&to);
                         return;
                     }
@@ -461,7 +463,8 @@ impl Votes {
             self.connected(from, stream, rest);
             return;
         }
-        // A peer with a smaller id asks to be dialed back. It may have lost the old connection, so close that too.
+        // A peer with a smaller id connects only to ask this server to dial back, so close the new connection. Close
+        // any existing connection too, because the peer may have lost it.
         drop(stream);
         let mut peers = self.peers.borrow_mut();
         let peer = peers.entry(from).or_default();

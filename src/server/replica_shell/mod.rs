@@ -51,20 +51,20 @@ pub(super) struct Wiring {
     /// Detects log operations that hang for longer than `sync_warning`.
     pub(super) disk_watch: Arc<DiskWatch>,
     pub(super) sync_warning: Duration,
-    /// Whether `mntr` is allowed.
+    /// Whether to collect the metrics that only `mntr` and the HTTP interfaces report.
     pub(super) is_monitored: bool,
     /// The queue of the audit log, if it is enabled.
     pub(super) audit: Option<Arc<audit::Queue>>,
 }
 
-/// The additional wiring of an ensemble member.
+/// The options, listeners and channels that the replica's event loop needs only on an ensemble member.
 pub(super) struct EnsembleWiring {
     pub(super) peers: PeerOptions,
     pub(super) election_port: Vec<Listener>,
     /// The directory of the transaction log. The leader reads it for a learner that needs transactions that are no
     /// longer in memory.
     pub(super) log_folder: PathBuf,
-    /// The task that manages the client ports.
+    /// Sends this server's client addresses to the task that manages the client ports.
     pub(super) doorman: Sender<ClientPlaces>,
 }
 
@@ -76,7 +76,7 @@ const MEMBER_TICK: Duration = Duration::from_millis(50);
 pub(super) async fn run(replica: Replica, mut inbox: Receiver<ToReplicaInbox>, wiring: Wiring) {
     let mut shell = Shell::new(replica, wiring);
     let mut messages = Vec::with_capacity(INBOX_TAKE_MAX);
-    // A member sends its first votes before any event arrives.
+    // Perform the replica's initial actions, because a member must send its first votes without waiting for an event.
     shell.output.perform(&mut shell.replica).await;
     let last_command = loop {
         if shell.wait(&mut inbox, &mut messages).await.is_break() {
@@ -125,7 +125,8 @@ struct Shell {
     next_log_tick: Instant,
     /// The role that was last published for health checks, and the time at which the next update is due.
     published: (Standing, Instant),
-    /// The replica gets no tick before this instant.
+    /// The replica gets no tick before this instant. After the machine was paused, this delay keeps the replica from
+    /// timing out peers whose heartbeats are still unread.
     quiet_until: Instant,
     drain_timeout: Duration,
     /// The deadline of the shutdown, if one is in progress. The replica stops at this time even if requests are

@@ -54,8 +54,8 @@ impl ClientPorts {
         Self { my_id: options.my_id, places, doorman }
     }
 
-    /// Compares this server's client addresses in `membership` with the stored ones. Stores and returns those that have
-    /// changed.
+    /// Compares this server's client addresses in `membership` with the stored ones. Stores and returns the addresses
+    /// that have changed.
     fn configured(&mut self, membership: &Membership) -> Option<ClientPlaces> {
         let own = membership.members.get(&self.my_id)?;
         let new = |before: &mut Option<HostPort>, now: &Option<HostPort>| {
@@ -103,7 +103,7 @@ impl Output {
             peers.flush();
             peers.limit_queues(|link| replica.learner_rank(link));
         }
-        // Wake the remaining shards last, because none of their clients is waiting.
+        // These shards got a batch without any response for their clients. No client waits for them, so wake them last.
         self.to_wake.drain(..).for_each(|shard| self.shards[shard].wake());
     }
 

@@ -22,7 +22,7 @@ pub(in crate::server) struct Recovery {
     pub(in crate::server) transactions: u64,
 }
 
-/// The metrics, and the start times of running operations.
+/// Holds the replica's metrics, and the start times of the operations that are being timed.
 pub(super) struct Stopwatch {
     figures: Figures,
     stages: Stages,
@@ -30,7 +30,8 @@ pub(super) struct Stopwatch {
     expired_before: u64,
     mismatches_before: u64,
     snapshot_begun: Option<Instant>,
-    /// When the current election began, and when the server stopped serving clients.
+    /// `electing_since` is when the current election began. `unavailable_since` is when the server stopped serving
+    /// clients.
     electing_since: Option<Instant>,
     unavailable_since: Option<Instant>,
     /// The time at which the leader was elected. It is cleared when this server starts serving clients under that
@@ -126,7 +127,7 @@ impl Stopwatch {
         }
     }
 
-    /// Records a report from the log.
+    /// Updates the timing metrics when the log reports a durable write or the end of a snapshot.
     pub(super) fn reported(&mut self, report: &Report, now: Instant) {
         match *report {
             Report::Durable { through, took } => self.wrote(through, took),

@@ -76,7 +76,7 @@ impl Askers {
         ticket
     }
 
-    /// The four-letter command of the run with this ticket.
+    /// Returns the four-letter command that is running under `ticket`, if any.
     pub(super) fn word(&self, ticket: u32) -> Option<Word> {
         self.begun.get(&ticket).map(|(word, _)| *word)
     }
@@ -87,8 +87,8 @@ impl Askers {
         self.begun.remove(&ticket)
     }
 
-    /// Removes a closed connection. A run that was started for it continues, so a client cannot cause extra runs by
-    /// reconnecting repeatedly.
+    /// Removes a closed connection. If a command is already running for that connection, it keeps running. A client
+    /// therefore cannot start extra runs of the command by reconnecting repeatedly.
     pub(super) fn forget(&mut self, connection: ConnectionId) {
         self.waiting.retain(|(_, asker)| *asker != connection);
         self.begun.values_mut().for_each(|(_, askers)| askers.retain(|asker| *asker != connection));

@@ -173,7 +173,7 @@ pub(super) struct Connection {
     pub(super) identities: Identities,
     /// The state of the SASL exchange. `None` until the client begins one.
     pub(super) sasl: Option<Box<DigestMd5>>,
-    /// `None` for a plaintext connection.
+    /// The connection's TLS state, or `None` for a plaintext connection.
     pub(super) tls: Option<Box<Secured>>,
     /// The unanswered requests, in arrival order. See [`Connection::queue`].
     queue: VecDeque<Queued>,
@@ -183,7 +183,7 @@ pub(super) struct Connection {
     waiting_reads: usize,
     /// The load counters that all connections of the shard share.
     load: Rc<Load>,
-    /// The arrival time of the request that is waiting for the lease.
+    /// The arrival time of the request that is held back until the lease is renewed. `None` if no request is held back.
     pub(super) held_since: Option<Instant>,
     /// Whether reading from this connection is paused because a shard-wide limit has been reached.
     pub(super) waits_for_room: bool,
@@ -201,7 +201,7 @@ pub(super) struct Connection {
     read_ahead: usize,
     /// This connection's contribution to [`Load::unfreed`].
     unfreed: usize,
-    /// Bytes in the socket's receive buffer at the last check: see [`Connection::has_unread_news`].
+    /// The number of bytes that were in the socket's receive buffer when [`Connection::has_unread_news`] last checked.
     unread: usize,
     /// Output that must be sent before `out`. It is used when a large batch fires many watches.
     pub(super) deferred: Option<Box<Deferred>>,
@@ -216,7 +216,8 @@ pub(super) struct Connection {
     pub(super) is_dirty: bool,
     /// When responses were last written to the socket.
     pub(super) given: Instant,
-    /// When the client asked for a new session, until that session is open. `None` if the client resumes a session.
+    /// The time at which the client asked for a new session. It is cleared once that session is open, and is never set
+    /// for a resumed session.
     pub(super) session_asked: Option<Instant>,
     /// `heard` is when the client was last active. `heard_told` is the last value of `heard` that was reported to the
     /// replica.
@@ -284,7 +285,8 @@ impl Connection {
                     || self.waits_for_client()
                     || matches!(self.queue.back(), Some(Queued::Answer { is_last: true, .. }))
             }
-            // Once the queue is empty, the reader closes the connection.
+            // Stay paused until the queue is empty. The task that reads the socket then resumes and closes the
+            // connection.
             Stage::Finishing => !self.queue.is_empty(),
             Stage::Word | Stage::Connecting | Stage::Ending => true,
         }
@@ -366,7 +368,7 @@ impl Connection {
         &self.queue
     }
 
-    /// Appends a pending request.
+    /// Appends a request to the connection's queue of unanswered requests.
     ///
     /// # Panics
     /// If the request is a potentially long read: see [`Connection::waits_with_long_read`].
@@ -382,7 +384,7 @@ impl Connection {
         self.queue.push_back(request);
     }
 
-    /// Removes the oldest pending request.
+    /// Removes the oldest unanswered request from the queue.
     pub(super) fn dequeue(&mut self) -> Option<Queued> {
         let request = self.queue.pop_front()?;
         self.queue_bytes -= request.len();
@@ -475,8 +477,9 @@ impl Connection {
         if let Some(tls) = &mut self.tls {
             tls.forget();
         }
-        // Stop counting the writer task's data now. The socket is shut down, so the task drops the data when it next
-        // runs. If it counted until then, the shard could exceed its limit and close other connections.
+        // Stop counting the writer task's data against the shard's memory limit now. The socket is shut down, so the
+        // task drops the data when it next runs. If the data were counted until then, the shard could exceed the limit
+        // and close other connections.
         self.in_writer = 0;
         self.unfreed += self.read_ahead;
         self.load.unfreed.update(|bytes| bytes + self.read_ahead);

@@ -38,7 +38,7 @@ pub(super) struct Block {
     /// may see the event.
     events: Vec<(Range<usize>, Option<usize>)>,
     acls: Vec<Arc<AclEntry>>,
-    /// The size of `frames` and `events`.
+    /// The total size of `frames` and `events`, in bytes.
     own_bytes: usize,
     /// `own_bytes` plus the size of the ACLs in `acls`, except ACLs that another block already counted.
     bytes: usize,
@@ -89,7 +89,8 @@ enum Piece {
     Shared(Rc<Block>, Events),
 }
 
-/// The number and total size of the events that one slice has copied. The size excludes the frames' length prefixes.
+/// The number and total size of the events that a connection has copied between two yields. The size excludes the
+/// frames' length prefixes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Copied {
     pub(super) events: u64,
@@ -106,7 +107,8 @@ struct Slice<'a> {
 }
 
 impl Slice<'_> {
-    /// Appends the `events` that the client may see to `ready`. Returns those that are left for the next slice.
+    /// Appends the `events` that the client may see to `ready`. Stops when this slice reaches its work limit, and
+    /// returns the events that it has not handled.
     fn copy(&mut self, block: &Block, mut events: Events, ready: &mut Vec<u8>) -> Events {
         // Bit sets of indexes into `block.acls`. `Events` has enough bits: a block has at most one ACL per event.
         let (mut checked, mut allowed): (Events, Events) = (0, 0);
@@ -142,7 +144,8 @@ pub(super) struct Deferred {
     pieces: VecDeque<Piece>,
     /// The total number of bytes in all [`Piece::Own`] pieces.
     own: usize,
-    /// Bytes in the shared blocks of events that `pieces` refers to, and therefore keeps in memory.
+    /// The total size in bytes of the shared event blocks that `pieces` refers to. These references keep the blocks in
+    /// memory.
     pinned: usize,
 }
 

@@ -48,7 +48,8 @@ pub(super) fn figures(stats: &ShardStats, replica: &ReplicaReport) -> Figures {
     figures
 }
 
-/// Adds the counters of an ensemble member that `srst` does not reset.
+/// Adds an ensemble member's synchronization, proposal and commit counters to `figures`. `srst` does not reset these
+/// counters.
 pub(super) fn add_ensemble_counters(figures: &mut Figures, ensemble: &EnsembleReport) {
     figures.add(Counter::DiffSyncs, ensemble.syncs.diffs);
     figures.add(Counter::SnapSyncs, ensemble.syncs.snapshots);

@@ -1,9 +1,9 @@
 //! Passes watch events to their watchers.
 //!
-//! Normally each change looks up its watchers and copies its event to each of them. But one batch can produce millions
-//! of copies. So once a turn has done too much of this work, the remaining changes of the batch fire in groups, called
-//! [bursts](Burst). The events of a burst are encoded once and [shared](super::deferred) by its watchers. Each watcher
-//! then costs one step per burst, and copies its events later in its own task.
+//! Normally the shard looks up the watchers of each change and copies the event to each of them. But one batch can
+//! produce millions of copies. So once a turn has reached a limit on this work, the remaining changes of the batch fire
+//! in groups, called [bursts](Burst). The events of a burst are encoded once and [shared](super::deferred) by its
+//! watchers. The shard then visits each watcher only once per burst. The watcher's own task copies its events later.
 
 use crate::admin::figures::{Counter, Measure};
 use crate::pipeline::{self, Hearers};
@@ -30,9 +30,9 @@ const EVENT_BYTES: usize = 32;
 /// whole burst stays in memory as long as any watcher still has to copy one of its events.
 const BURST_BYTES_MAX: usize = 256 << 10;
 
-/// The watch events of one batch. Some events may be held back to be fired together, as a burst. They must stay in
-/// order with other operations. So call [`State::tell_pending`] before adding a response to a connection, and
-/// [`State::fire_pending`] before setting or removing any watch.
+/// The watch events of one batch. Some events may be held back and then fired together, as a burst. These events must
+/// stay in order with responses and with changes to the watches. So call [`State::tell_pending`] before adding a
+/// response to a connection, and [`State::fire_pending`] before setting or removing any watch.
 pub(super) struct FanOut<'c> {
     pub(super) allowance: Allowance,
     hearers: Hearers,
@@ -116,7 +116,7 @@ impl State {
         }
     }
 
-    /// Sends one watcher its events from the burst that has not fired yet.
+    /// Sends one watcher its events from the pending burst, before that burst fires for all watchers.
     #[inline]
     pub(super) fn tell_pending(&mut self, options: &ShardOptions, fan_out: &mut FanOut<'_>, watcher: Watcher) {
         let Some(pending) = &mut fan_out.pending else { return };

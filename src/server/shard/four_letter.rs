@@ -2,8 +2,8 @@
 //! collects the data from every shard.
 //!
 //! Output that is long or needs file access is built on a helper thread, so that it does not delay the shard's clients.
-//! Further requests for the same command wait until that work ends. The output is then built once more for all of them
-//! (see [`super::askers`]).
+//! Requests for the same command that arrive meanwhile wait until the helper finishes. They then share one new run of
+//! the command (see [`super::askers`]).
 
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -289,8 +289,8 @@ impl State {
     }
 }
 
-/// Returns the server information that commands print. It is collected at startup. After a reconfiguration, the result
-/// has the current membership, role, quorum port and election port.
+/// Returns the server information that commands print. Most of it is collected at startup. The membership, role, quorum
+/// port and election port reflect the latest reconfiguration.
 fn told(about: &About, shared: &SharedCounts) -> admin::status::About {
     let mut told = about.told.clone();
     let configuration = shared.configuration.lock().unwrap_or_else(PoisonError::into_inner).clone();

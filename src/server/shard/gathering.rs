@@ -21,7 +21,7 @@ use super::derived;
 use super::stats::ShardStats;
 use super::watch_list::WatchList;
 
-/// A shard's part of an answer.
+/// The data that one shard contributes to the response to a command.
 #[derive(Debug)]
 pub(super) struct ShardPart {
     pub(super) stats: ShardStats,
@@ -31,7 +31,8 @@ pub(super) struct ShardPart {
     pub(super) watched: WatchList,
 }
 
-/// The reports for one command, not yet merged. Merging can be slow, so this struct can be sent to another thread.
+/// The reports for one command, not yet merged. Merging can be slow, so this struct is designed to be sent to another
+/// thread and merged there.
 pub struct Gathering {
     pub(super) word: Word,
     /// The status data that this shard can provide without asking other threads.
@@ -59,7 +60,7 @@ pub struct Observation {
     pub version: Version,
     /// The server's role.
     pub standing: Standing,
-    /// Whether the server accepts clients in this role.
+    /// Whether the server accepts clients in its current role.
     pub is_serving: bool,
     /// The replica's report, if the command needs it.
     pub replica: Option<ReplicaReport>,

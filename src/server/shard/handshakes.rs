@@ -37,8 +37,8 @@ const WORK_MIN: Duration = Duration::from_micros(200);
 /// Maximum time slice for handshake steps. All other tasks wait during a slice, so it adds to their latency.
 const WORK_MAX: Duration = Duration::from_millis(4);
 
-/// On a busy shard, the ratio of the other tasks' time to the handshakes' time. If handshakes got a smaller share,
-/// clients that fail over to a busy shard would time out.
+/// On a busy shard, the other tasks get this many times as much time as the TLS handshakes. If handshakes got a smaller
+/// share, clients that fail over to a busy shard would time out.
 const TIME_OF_OTHERS: u32 = 4;
 
 #[derive(Default)]
@@ -54,7 +54,7 @@ pub(super) struct Handshakes {
     silent: RefCell<BTreeMap<(Instant, u64), Rc<Stream>>>,
 }
 
-/// An entry in `line`. Dropping it lets the next handshake run.
+/// A handshake's entry in the queue `Handshakes::line`. Dropping it lets the next handshake run.
 struct Place {
     handshakes: Rc<Handshakes>,
     number: u64,
@@ -111,8 +111,9 @@ impl Handshakes {
         done
     }
 
-    /// Reads the client's next bytes. `waited` is how long the server has already waited for this message. During the
-    /// read, the connection may be closed to [make room](Self::give_way).
+    /// Reads the client's next bytes. `waited` is how long the server has already waited for the current handshake
+    /// message. During the read, the server may close this connection to [make room](Self::give_way) for another
+    /// handshake.
     pub(super) async fn read(
         &self,
         stream: &Rc<Stream>,
@@ -159,8 +160,8 @@ mod tests {
     use super::*;
     use crate::rt::executor::{self, spawn};
 
-    /// Runs `step` as a handshake step in each of `steps` tasks. Returns how often another task got to run before they
-    /// all finished.
+    /// Spawns `steps` tasks, each of which runs `step` as one handshake step. Returns how often the calling task got to
+    /// run before all of them finished.
     async fn pauses(steps: usize, step: fn()) -> usize {
         let (handshakes, left) = (Rc::<Handshakes>::default(), Rc::new(Cell::new(steps)));
         for _ in 0..steps {

@@ -48,8 +48,8 @@ impl Lease {
 }
 
 impl State {
-    /// A shard's initial copy of the lease after a role change. On a leader or learner the copy starts out expired, so
-    /// the shard must fetch the current lease. In the other roles it never expires.
+    /// The lease that a shard starts with after a role change. On a leader or learner it is already expired, so the
+    /// shard must fetch the current lease. In the other roles it never expires.
     pub(super) const fn first_lease(standing: Standing) -> Instant {
         match standing {
             Standing::Leading | Standing::Following | Standing::Observing => Instant(0),
@@ -71,8 +71,8 @@ impl State {
         self.shed(options);
     }
 
-    /// Removes the connections without a session from the flush list, and returns their slots. They may be flushed even
-    /// without a lease, so that health checks with four-letter commands do not have to wait.
+    /// Removes the connections that have no session from the flush list, and returns their slots. These connections may
+    /// be flushed even without a lease, so that health checks with four-letter commands do not have to wait.
     pub(super) fn take_dirty_without_session(&mut self) -> Vec<u32> {
         let has_no_session =
             |slot: &mut u32| self.connections.get_mut(*slot).is_some_and(|own| own.session == SessionId::NONE);
@@ -88,7 +88,7 @@ impl State {
 }
 
 impl Shard {
-    /// Checks for a newer lease if the shard's copy expires before `turn_end`.
+    /// Checks for a newer lease if the shard's copy of the lease expires before `turn_end`.
     pub(super) fn renew_lease(self: &Rc<Self>, turn_end: Instant) {
         if turn_end <= self.state.borrow().lease {
             return;

@@ -12,14 +12,14 @@ use crate::tree::AclEntry;
 pub(super) struct Load {
     /// The size of the bodies of all unanswered requests.
     pub(super) queued: Cell<usize>,
-    /// `multi_bytes` is the size of all unanswered `multi` requests. `abandoned_multi_bytes` is the part of it that
-    /// belongs to closed connections.
+    /// `multi_bytes` is the total size of all unanswered `multi` requests. `abandoned_multi_bytes` counts only the
+    /// unanswered `multi` requests of closed connections.
     pub(super) multi_bytes: Cell<usize>,
     pub(super) abandoned_multi_bytes: Cell<usize>,
     /// Bytes of unsent responses and events, and of requests that are incomplete or were read ahead.
     pub(super) held: Cell<usize>,
-    /// Bytes of requests in the buffers of closed connections, until their tasks free them. They are not included in
-    /// `held`.
+    /// The size of the requests that remain in the buffers of closed connections. These bytes count here, and not in
+    /// `held`, until the connection's task frees them.
     pub(super) unfreed: Cell<usize>,
     /// The reference count of each ACL that unsent watch events keep in memory. The key is the ACL's memory address.
     acl_holders: RefCell<BTreeMap<usize, usize>>,
@@ -52,8 +52,9 @@ impl Load {
         self.held.get() > self.held_max && self.held_by_all.load(Ordering::Relaxed) > self.held_by_all_max
     }
 
-    /// Whether the shard may keep reading requests from a connection whose requests are paused. This stops at half of
-    /// the shard's memory limit, so that these buffered requests never cause a connection to be closed.
+    /// Whether the shard may read more requests into the buffer of a connection whose processing is paused. Reading
+    /// stops at half of the shard's memory limit, so that these buffered requests never force the shard to close a
+    /// connection.
     pub(super) fn allows_reading_ahead(&self) -> bool {
         self.held.get() < self.held_max / 2
     }
@@ -89,8 +90,8 @@ impl Load {
     /// Records that a connection's backlog changed from `before` to `now` bytes.
     pub(super) fn book(&self, before: usize, now: usize) {
         self.held.update(|bytes| bytes - before + now);
-        // If the backlog shrank, the difference wraps around, and adding it lowers the total. The total itself may wrap
-        // around, but only briefly.
+        // If the backlog shrank, `wrapping_sub` yields a negative difference in two's complement, so adding it lowers
+        // the total. The total itself may wrap around, but only briefly.
         self.held_by_all.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
 }

@@ -212,7 +212,7 @@ pub(super) struct Shard {
 
 struct Inbox {
     receiver: Receiver<ToShardInbox>,
-    /// Reusable receive buffer, empty between uses.
+    /// A reusable buffer for the messages taken from the inbox. It is empty between uses.
     messages: Vec<ToShardInbox>,
     /// The task that waits on the inbox.
     main: Option<Waker>,
@@ -244,7 +244,7 @@ struct State {
     waiting_for_send: Vec<Waker>,
     /// Reader tasks that wait for a newer version of the tree to arrive from the replica.
     waiting_for_version: Vec<Waker>,
-    /// Connections with something in `out`, to be flushed at the end of the turn.
+    /// Connections that have unsent output in `out`. They are flushed at the end of the turn.
     dirty: Vec<u32>,
     /// Tracks the responses of this turn, so that their latency can be recorded after the flush.
     turn: Turn,
@@ -464,7 +464,7 @@ impl Shard {
                     state.is_sending = false;
                     continue;
                 }
-                // Paused readers can fill the next batch while this one is sent.
+                // Wake the waiting reader tasks, so that they fill the next batch while this one is sent.
                 state.waiting_for_send.drain(..).for_each(Waker::wake);
                 std::mem::take(&mut state.outgoing)
             };
@@ -667,8 +667,8 @@ impl State {
         let (connections, dirty) = (&mut self.connections, &mut self.dirty);
         let connection = connections.get_mut(id.slot).filter(|connection| connection.id == id);
         let Some(connection) = connection.filter(|connection| connection.stage != Stage::Ending) else { return };
-        // Without a lease (`is_silent`), the shard normally holds responses back. This session has ended, so discard
-        // them instead.
+        // While its lease is expired (`is_silent`), the shard may not send responses, and normally holds them back.
+        // This session has ended, so discard its responses instead.
         if self.is_silent || connection.is_writing || !connection.has_unsent() {
             return connection.give_up();
         }
@@ -677,8 +677,8 @@ impl State {
         Self::mark_dirty(connection, dirty);
     }
 
-    /// Handles a change of role. Like Apache, it closes all client connections, because the outcome of their unanswered
-    /// requests is unknown.
+    /// Handles a change of the server's role. Closes all client connections, as Apache does, because the outcome of
+    /// their unanswered requests is unknown.
     fn stand(&mut self, standing: Standing, version: Version) {
         tracing::debug!(target: "client", ?standing, zxid = %version.zxid(), "shard received the server's new role");
         self.standing = standing;

@@ -22,13 +22,13 @@ pub(super) const SMALL_BYTES: usize = 4 << 10;
 #[derive(Debug, Default)]
 pub(super) struct Multis {
     line: VecDeque<(ConnectionId, usize)>,
-    /// Connections that have left `line` and may now forward their `multi`.
+    /// Connections that have finished waiting in `line` and may now forward their `multi`.
     admitted: Vec<(ConnectionId, usize)>,
 }
 
 impl Multis {
-    /// Whether the connection may send a `multi` of `len` bytes to the replica now. If not, the connection is paused
-    /// and added to `line`.
+    /// Returns whether the connection may send a `multi` of `len` bytes to the replica now. If not, pauses the
+    /// connection and adds it to the waiting queue, `line`.
     pub(super) fn enter(&mut self, connection: &mut Connection, len: usize, in_flight: usize) -> bool {
         if connection.stage != Stage::Open {
             return true;
@@ -55,21 +55,23 @@ impl Multis {
         in_flight + self.admitted.iter().map(|(_, len)| len).sum::<usize>() < IN_FLIGHT_MAX
     }
 
-    /// Removes and returns the first waiting connection, if the bytes in flight are below the limit.
+    /// Removes and returns the first waiting connection, if the total size of the `multi` requests in flight is below
+    /// `IN_FLIGHT_MAX`.
     fn next(&mut self, in_flight: usize) -> Option<(ConnectionId, usize)> {
         if self.has_room(in_flight) { self.line.pop_front() } else { None }
     }
 }
 
 impl State {
-    /// Stops counting the multis of closed connections towards the in-flight limit. It is called at the next published
-    /// batch or tick, because the replica still has to process these multis. If it were called as soon as a connection
-    /// closes, clients could bypass the limit by disconnecting.
+    /// Stops counting the multis of closed connections towards the in-flight limit. The replica still has to process
+    /// these multis, so the shard calls this only at the next published batch or tick. If it did so as soon as a
+    /// connection closes, clients could bypass the limit by disconnecting.
     pub(super) fn release_abandoned_multis(&mut self) {
         self.load.multi_bytes.update(|bytes| bytes - self.load.abandoned_multi_bytes.take());
     }
 
-    /// Resumes waiting connections in queue order, until the limit on multis in flight is reached.
+    /// Resumes the connections whose `multi` is waiting, in queue order, until the limit on multis in flight is
+    /// reached.
     pub(super) fn admit_multis(&mut self) {
         let Self { multis, connections, load, .. } = self;
         if multis.line.is_empty() && multis.admitted.is_empty() {

@@ -6,10 +6,11 @@
 //! later response. Queued reads run at the end of the segment. A read therefore never shows a change before that
 //! change's events are in the output buffers.
 //!
-//! A batch's total output can exceed the memory: thousands of clients may have queued a read of a large znode. So the
-//! output is flushed every [`PORTION_BYTES`], and connections with too large a backlog are closed. No other task runs
-//! in between, so the order is unchanged. Large numbers of events are not copied here: see [`super::fan_out`].
-//! A batch that triggers very many watches is finished in slices: see [`super::postponed`].
+//! A batch's total output may not fit in memory, because thousands of clients may have queued a read of a large znode.
+//! So the output is flushed every [`PORTION_BYTES`], and connections with too large a backlog are closed. No other task
+//! runs between the flushes, so the order is unchanged. If a batch has very many watch events, the watchers copy them
+//! later (see [`super::fan_out`]). If it triggers very many watches, it is finished in slices
+//! (see [`super::postponed`]).
 
 use std::hint::black_box;
 use std::rc::Rc;
@@ -146,7 +147,8 @@ impl State {
             }
             ReplyKind::Refused => self.refused(id),
             ReplyKind::Close => self.close_in_order(id),
-            // Close now. The expired lease holds back responses, so they would arrive long after the session ended.
+            // The lease has expired, so this final response would be held back until long after the session ended.
+            // Close the connection now instead.
             ReplyKind::Last(_) if self.is_silent => self.close_in_order(id),
             ReplyKind::Answer(frame) | ReplyKind::Last(frame) => {
                 // Drop the answer if the connection is closing. For example, the client may have sent this request

@@ -1,5 +1,5 @@
-//! Metrics of reads that only `mntr` and the HTTP interfaces report. A shard records them only if `mntr` or an HTTP
-//! interface is enabled.
+//! The read metrics that are reported only by `mntr` and the HTTP interfaces. A shard records them only if `mntr` or an
+//! HTTP interface is enabled.
 
 use std::time::Duration;
 

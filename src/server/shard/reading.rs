@@ -1,7 +1,7 @@
 //! The figures that the web console samples in the background.
 //!
-//! `mntr` reports the same figures, but it also lists the open files and reads all quotas. The cost of `mntr` therefore
-//! grows with the number of clients, even on an idle server.
+//! `mntr` reports the same figures, but is too expensive for sampling. It also lists the open files and reads all
+//! quotas, so its cost grows with the number of clients, even on an idle server.
 
 use std::sync::Arc;
 
@@ -33,13 +33,13 @@ pub struct Reading {
     pub znodes: u64,
     /// The number of ephemeral znodes.
     pub ephemerals: u64,
-    /// Bytes of all paths and data.
+    /// The total size of all znode paths and znode data, in bytes.
     pub data_bytes: u64,
     /// Sessions on all members.
     pub sessions: u64,
     /// Client connections.
     pub connections: u64,
-    /// Watches of this server's clients.
+    /// The number of watches that this server's clients have set.
     pub watches: u64,
     /// The number of requests in progress.
     pub outstanding: u64,
@@ -54,7 +54,8 @@ pub struct Reading {
 }
 
 impl Gathering {
-    /// Merges the reports for `srvr` without accessing files. Returns `None` if the command gathered no reports.
+    /// Merges the reports that were gathered for `srvr` into one `Reading`. Does not access files. Returns `None` if no
+    /// reports were gathered.
     pub fn into_reading(self) -> Option<Reading> {
         let (gathered, conf) = (self.gathered?, self.status.about.conf);
         let replica = &gathered.replica;

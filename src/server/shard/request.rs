@@ -92,7 +92,8 @@ impl Shard {
             }
             let op = op_of(frame);
             let is_long = op.is_some_and(read::is_long);
-            // Authentication hashes and sorts identities. That is slow, so check the clock before the next request.
+            // An authentication request is slow, because the server must hash and sort identities. So check the clock
+            // before the next request.
             let is_proof = matches!(op, Some(OpCode::AUTH | OpCode::SASL));
             has_long |= is_long;
             untimed += if is_long || is_proof { UNTIMED_MAX } else { 1 };
@@ -201,7 +202,8 @@ fn ends_session(frame: &[u8]) -> bool {
     RequestHeader::decode(&mut Reader::new(frame)).is_ok_and(|header| header.op == OpCode::CLOSE_SESSION)
 }
 
-/// Whether a request would be queued, because it waits for the disk or follows a request that does.
+/// Whether a request would be queued. That happens if it must wait for the disk, or if it follows a request that is
+/// waiting.
 fn adds_to_queue(connection: &Connection, frame: &[u8]) -> bool {
     let is_immediate = |header: RequestHeader| {
         matches!(header.op, OpCode::AUTH | OpCode::SASL | OpCode::PING) || read::is_read(header.op)
@@ -327,8 +329,8 @@ impl State {
     fn write(&mut self, slot: u32, header: RequestHeader, body: &[u8], now: Instant) {
         let connection = self.connections.get_mut(slot).expect("the connection being read exists");
         if self.standing == Standing::ReadOnly && header.op != OpCode::CLOSE_SESSION {
-            // Reject the write like Apache's `ReadOnlyRequestProcessor`. If the client has already sent `closeSession`,
-            // the queue is not empty and the write gets no response.
+            // Reject the write like Apache's `ReadOnlyRequestProcessor`. The queue is empty unless the client has
+            // already sent `closeSession`. A write after `closeSession` gets no response.
             if connection.queue().is_empty() {
                 put_header_reply(&mut connection.out, header.xid, self.version.zxid(), ErrorCode::NOT_READ_ONLY);
                 connection.stats.answered(header.op, header.xid, self.version.zxid(), now);
@@ -383,7 +385,7 @@ impl State {
             Ok(new) => {
                 let err = match connection.identities.add(new) {
                     Ok(()) => ErrorCode::OK,
-                    // Keep the connection, because its other credentials are valid. If it were closed, the client would
+                    // Keep the connection, because its other credentials are valid. Closing it would make the client
                     // reconnect, resend the same credentials and fail again, forever.
                     Err(TooMany { is_first }) => {
                         self.stats.auth_failed += 1;

@@ -1,14 +1,14 @@
 //! Produces large responses in rounds, so that other clients are served in between.
 //!
-//! A response of several megabytes occupies the shard for milliseconds, and many of them would stall all other clients.
-//! So a shard produces about [`ROUND_BYTES`] of responses per round. After that, connections whose next response may be
-//! large wait in line. Each new round admits as many of these connections as fit into that size, and at least one.
-//! Between rounds, all other ready tasks run and the sockets are polled.
+//! A response of several megabytes occupies the shard for milliseconds. Many such responses would stall all other
+//! clients. So a shard produces only about [`ROUND_BYTES`] of responses per round. Once a round is full, connections
+//! whose next response may be large wait in line. Each new round admits as many waiting connections as its byte budget
+//! allows, and at least one. Between rounds, all other ready tasks run and the sockets are polled.
 //!
 //! A read can also be slow although its response is short. If such a read runs past the end of its connection's time
 //! slice, the round counts as full.
 //!
-//! Small responses never wait here, and sizes are only estimated once a round is full.
+//! Small responses never wait here. Until a round is full, the shard does not estimate response sizes at all.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -51,7 +51,7 @@ pub(super) struct Rounds {
     bytes: usize,
     /// Estimated response size of the connection that is about to join the line.
     wanted: usize,
-    /// The waiting connections: slot, estimated response size and waker.
+    /// The waiting connections. Each entry holds the connection's slot, its estimated response size and its waker.
     line: VecDeque<(u32, usize, Waker)>,
     /// The slots of connections that were admitted to this round and have not produced their large response yet.
     turns: Vec<u32>,
@@ -107,8 +107,8 @@ impl Rounds {
 
 impl State {
     /// Marks the round as full after a slow read has overrun its time slice. If the connection has more requests, it
-    /// must join the line of waiting connections. If it only yielded, it would bypass the line, and could run another
-    /// slow read in every round.
+    /// must join the line of waiting connections. Merely yielding would let it bypass the line and run another slow
+    /// read in every round.
     pub(super) fn charge_overrun(&mut self, flow: Flow) -> Flow {
         self.turn.round_bytes += ROUND_BYTES;
         if flow != Flow::Yield {
@@ -163,7 +163,7 @@ impl Shard {
 /// How many bytes the response to a read adds to the round. Small responses add nothing, so that they never fill a
 /// round. A full round is costly, because every read then needs a second lookup to estimate its response size.
 pub(super) fn round_cost(len: usize, err: ErrorCode) -> usize {
-    // The shortest large response is a list of `LARGE_CHILDREN` names, each with at least a length field.
+    // A response counts as large from the size of the shortest list of `LARGE_CHILDREN` names: 4 bytes per name.
     if len >= LARGE_CHILDREN * size_of::<i32>() {
         return len;
     }

@@ -46,7 +46,7 @@ impl Drop for Permit {
 enum Beginning {
     /// The connection began with a successful TLS handshake.
     Secured(Box<Session>),
-    /// Without TLS, on a port that accepts both TLS and plaintext.
+    /// The connection began without TLS, on a port that accepts both TLS and plaintext.
     Plain,
 }
 

@@ -32,8 +32,8 @@ impl Secured {
     }
 
     /// Returns the next bytes for the socket. If no TLS records are waiting to be sent, it first encrypts the next
-    /// piece of `plain`. Bytes that have been encrypted stay in `plain` until they make up half of it. Removing them
-    /// that rarely keeps the cost per byte constant.
+    /// piece of `plain`. To keep the cost per byte constant, already encrypted bytes are removed from `plain` only when
+    /// they make up at least half of it.
     pub(super) fn unsent(&mut self, plain: &mut Vec<u8>) -> &mut Vec<u8> {
         if self.sealed.is_empty() {
             self.seal(plain);
@@ -75,7 +75,8 @@ impl Secured {
         (self.sealed, self.taken, self.frame_rest) = (Vec::new(), 0, 0);
     }
 
-    /// See [`Session::is_worn`].
+    /// Whether the connection should be closed soon, because its TLS key has reached the data limit (see
+    /// [`Session::is_worn`]).
     pub(super) fn is_worn(&self) -> bool {
         self.session.is_worn()
     }

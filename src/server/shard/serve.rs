@@ -28,8 +28,7 @@ pub(super) enum Flow {
     Pause,
     /// Wait for the lease to be renewed.
     Hold,
-    /// Wait in line, because the next response may be large and the shard has used up its response budget for this
-    /// round (see the `rounds` module).
+    /// Let other tasks run before handling the rest of the buffer.
     Yield,
     /// Wait for a later round (see `rounds.rs`). The next response may be large, and the shard has reached its limit of
     /// response bytes for this round.
@@ -49,8 +48,8 @@ impl Shard {
     }
 
     /// The read loop. A fast client may always have more data ready, so the loop yields once it has run for [`TURN`]
-    /// without waiting. Any wait restarts that time, so a client that sends one request at a time never causes an extra
-    /// yield.
+    /// without waiting. Every wait resets this timer, so a client that sends one request at a time never causes an
+    /// extra yield.
     async fn read_on(self: &Rc<Self>, slot: u32, stream: &Rc<Stream>, mut received: Received) {
         let is_secured = self.state.borrow_mut().connections.get_mut(slot).is_some_and(|own| own.tls.is_some());
         let mut arrived = clock::now();
@@ -136,7 +135,7 @@ impl Shard {
         }
     }
 
-    /// Counts `len` received bytes as a heartbeat. Returns the current time.
+    /// Records that `len` bytes arrived from the client, which counts as a heartbeat. Returns the current time.
     fn hear_client(&self, slot: u32, len: usize) -> Instant {
         let now = clock::now();
         let state = &mut *self.state.borrow_mut();
@@ -158,7 +157,8 @@ impl Shard {
             }
             match self.open_records(slot, &records, bytes) {
                 None => return Ok(0),
-                // No plaintext: a partial record or a TLS protocol message. Flush, in case it needs a reply.
+                // The input held no plaintext, only a partial record or a TLS protocol message. Flush, because TLS may
+                // have a reply to send.
                 Some(0) => {
                     self.clone().end_turn();
                     if !has_waited {
@@ -383,8 +383,8 @@ impl Shard {
                     return;
                 }
                 let mut bytes = std::mem::take(connection.unsent(&self.options.auth, &mut state.stats));
-                // Free the unused capacity, up to half of the buffer, because a slow client may keep the buffer alive
-                // for a long time.
+                // A slow client may keep this buffer alive for a long time, so free its unused capacity. That can be
+                // half of the buffer.
                 bytes.shrink_to_fit();
                 connection.in_writer = bytes.len();
                 connection.book_held();
@@ -410,7 +410,7 @@ impl Shard {
     }
 }
 
-/// Returns when the connection's time slice ends. If the task has just waited (`has_waited`), a new slice starts.
+/// Returns the end time of the connection's time slice. If the task has just waited (`has_waited`), a new slice starts.
 /// Otherwise, if the current slice is over, the task yields to other tasks and then starts a new slice.
 async fn next_turn(turn_end: Instant, has_waited: bool, now: Instant) -> Instant {
     if has_waited {

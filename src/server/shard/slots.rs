@@ -1,4 +1,5 @@
-//! A slab for a shard's connections. A freed slot is reused with the next generation.
+//! A slab for a shard's connections. Each reuse of a slot advances its generation number, which distinguishes the new
+//! connection from earlier ones in that slot.
 
 use crate::replica::message::ConnectionId;
 

@@ -25,7 +25,7 @@ const PATH_BYTES_MAX: usize = 16 << 20;
 /// The memory that a copied path uses in addition to its text.
 const PATH_OVERHEAD_BYTES: usize = 64;
 
-/// What to list.
+/// A query that asks each shard to list its connections or watches.
 #[derive(Clone, Debug)]
 pub enum Survey {
     /// All connections.

@@ -1,8 +1,8 @@
 //! Tracks the responses of one turn, which is the work that a shard does between two flushes of its output. Their
 //! latency is only known after the flush has written them to the sockets.
 //!
-//! Requests that arrived together share one entry, so a pipelined read costs only a comparison and an addition here.
-//! See [`crate::latency`] for what is measured.
+//! Requests that arrived together share one tracking entry, so tracking a pipelined read costs only a comparison and an
+//! addition. See [`crate::latency`] for what is measured.
 
 use super::State;
 use crate::latency::Stage;
@@ -19,8 +19,8 @@ pub(super) struct Turn {
     pub(super) bytes: usize,
     /// The number of watches that this turn has visited while looking for watchers to notify.
     pub(super) watch_steps: usize,
-    /// The bytes that this turn adds to the current round, which limits how many large responses the shard produces at
-    /// once. See [`round_cost`](super::rounds::round_cost).
+    /// The bytes that this turn counts towards the response budget of the current round. That budget limits how many
+    /// large responses the shard produces at once. See [`round_cost`](super::rounds::round_cost).
     pub(super) round_bytes: usize,
 }
 

@@ -57,7 +57,8 @@ fn a_standalone_server_prevents_session_hijacking() {
     assert!(is_served(&owner));
     server.stop();
 
-    // A session's password stays valid across restarts, even if the restarted server issues Apache's passwords.
+    // A session's password stays valid across restarts, even after the server switches to Apache's predictable
+    // passwords.
     let mut options = Options::in_folder(folder.path());
     let server = Server::start(options.clone()).expect("starts again");
     assert!(come(server.address(), session, apaches(session)).is_none());

@@ -242,7 +242,7 @@ struct LogWriter {
     base: Zxid,
     /// The last record written.
     last: Zxid,
-    /// Records after `base`.
+    /// The number of records written after the record with zxid `base`.
     records: u64,
 }
 

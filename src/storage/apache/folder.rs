@@ -108,11 +108,11 @@ pub fn epochs(snapshots: &mut dyn Disk) -> Result<(Option<Epoch>, Option<Epoch>)
 /// The last valid record of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogEnd {
-    /// Its zxid.
+    /// The record's zxid.
     pub zxid: Zxid,
-    /// When the transaction was made, ms since 1970.
+    /// When the transaction was created, in milliseconds since 1970.
     pub time_ms: i64,
-    /// Its offset in the file.
+    /// The record's offset in the file.
     pub offset: u64,
     /// The record's checksum.
     pub sum: u32,
@@ -169,7 +169,7 @@ pub fn read(
     }
 }
 
-/// The input of [`read`], which may need several passes.
+/// The input of [`read`]. Reading may need several passes over this input.
 struct Folder<'a> {
     snapshots: &'a mut dyn Disk,
     logs: &'a mut dyn Disk,
@@ -297,13 +297,15 @@ impl Folder<'_> {
     fn finish(&self, start: Start, replay: Replay) -> Result<Found, ReadError> {
         let Replay { mut applied, dropped, mut doubts, mut warnings, files_read, digests, awaited, .. } = replay;
         if let Some((zxid, damage)) = start.passed_over {
-            // The newest snapshot is damaged, so the replay began at an older one. A gap in the log after that snapshot
-            // is fatal, except on an ensemble member, which gets the missing records from its leader.
+            // The newest snapshot is damaged, so the replay began at an older one. A gap in the log after the older
+            // snapshot is fatal, except on an ensemble member, which gets the missing records from its leader.
             if let Some(gap) = doubts.first().filter(|_| self.options.damage != Damage::StopBefore) {
                 tracing::error!(target: "import", gap, "cannot import: the newest snapshot is damaged, and the log after the older one has a gap");
                 return Err(damage.into());
             }
-            // If the damaged snapshot came from a leader, it may hold changes that are not in this log.
+            // If the damaged snapshot came from a leader, it may hold changes that are not in this log. The log is
+            // known to replace it only if the replay applied the snapshot's zxid, or if the digests were equal at or
+            // after that zxid.
             let is_replaced = awaited.is_none() || digests.matched >= Some(zxid);
             let list = if is_replaced { &mut warnings } else { &mut doubts };
             list.push(format!("{damage}: using an older snapshot and the log"));
@@ -347,17 +349,17 @@ impl Folder<'_> {
 }
 
 /// Deletes ephemerals whose session is in neither the snapshot nor the log, as an Apache server does when it starts.
-/// Returns the number of deleted znodes. Fails if some of them are really TTL znodes, which look like ephemerals when
-/// extended types are disabled. A TTL znode is recognized by its `ephemeralOwner`, which starts with 0xff and 16 zero
-/// bits.
+/// Returns the number of deleted znodes. Fails without deleting anything if some of these znodes are really TTL znodes.
+/// A TTL znode looks like an ephemeral when extended types are disabled. It is recognized by its `ephemeralOwner`,
+/// which starts with 0xff and 16 zero bits.
 pub(super) fn end_lost_sessions(applied: &mut Applied) -> Result<usize, ReadError> {
     const EXTENDED: OwnerOptions = OwnerOptions { extended_types: true, emulate_353: false };
     let view = applied.tree.view();
     let lost: Vec<SessionId> =
         view.ephemeral_sessions().filter(|session| !applied.sessions.contains_key(session)).collect();
     let count = |session: &SessionId| view.ephemeral_count_of(*session);
-    // Session ids of server 255 also start with 0xff. But they continue with a timestamp, not with the 16 zero bits of
-    // a TTL owner.
+    // A session id of server 255 starts with 0xff, like a TTL owner. The two still differ: the session id continues
+    // with a timestamp, not with 16 zero bits.
     let ttls = lost.iter().filter(|session| OwnerKind::of(session.0, EXTENDED) == OwnerKind::Ttl).map(count).sum();
     if ttls > 0 {
         return Err(ReadError::TtlDisabled(ttls));

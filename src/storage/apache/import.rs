@@ -1,4 +1,4 @@
-//! Writes an imported state to our empty folder.
+//! Writes a state imported from Apache ZooKeeper to this server's empty data folder.
 //!
 //! The state is installed like a snapshot from a leader. The import takes effect when the first log segment gets its
 //! final name. If the power fails before that, this server's folder has no data, and the next start repeats the import.

@@ -40,7 +40,7 @@ pub use write::SnapWriter;
 
 /// The path that marks the end of the znodes in a snapshot.
 const END_OF_ZNODES: &str = "/";
-/// The leader sends this after the snapshot.
+/// The fixed string that the leader sends after the snapshot.
 const SIGNATURE: &str = "BenWasHere";
 /// The ACL number that stands for the open ACL (`world:anyone`). This ACL has no entry in the ACL table.
 const OPEN_LIST: i64 = -1;

@@ -37,11 +37,11 @@ const CRC: usize = 76;
 /// A summary of Apache's folder that changes when Apache writes to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Standing {
-    /// `acceptedEpoch`, if there is such a file.
+    /// The epoch in Apache's `acceptedEpoch` file, if that file exists.
     pub accepted: Option<Epoch>,
     /// The epoch in Apache's `currentEpoch` file, if that file exists.
     pub current: Option<Epoch>,
-    /// The newest snapshot.
+    /// The zxid of the newest snapshot.
     pub snapshot: Zxid,
     /// The last record of the log.
     pub log_end: Option<LogEnd>,
@@ -97,8 +97,8 @@ impl Standing {
 pub struct Origin {
     /// A summary of Apache's folder at the time when this file was saved.
     pub apache: Standing,
-    /// The last zxid of our folder when the `origin` file was saved, or [`OTHER_STATE`] if our folder and Apache's had
-    /// different states then.
+    /// The last zxid in this server's data folder when the `origin` file was saved. It is [`OTHER_STATE`] if that
+    /// folder and Apache's held different states at that time.
     pub own: Zxid,
 }
 
@@ -161,8 +161,8 @@ pub fn decide(apache: &Standing, origin: Option<&Origin>, own: Option<&OwnEnd>, 
         Some(_) if is_member => Decision::OwnInDoubt,
         Some(_) => Decision::Unknown,
         None if is_member => Decision::Own,
-        // `origin` can be missing after an upgrade or a power failure. In that case, use our folder unless it is older
-        // than Apache's.
+        // The `origin` file can be missing after an upgrade or a power failure. In that case, use our folder unless it
+        // is older than Apache's.
         None if own.zxid >= apache.last() && own.time_ms.is_none_or(|time_ms| time_ms >= apache.time_ms()) => {
             Decision::Own
         }
@@ -313,7 +313,7 @@ mod tests {
             // The operator chose our folder although Apache's folder had different data.
             let chosen = Origin { own: OTHER_STATE, ..origin };
             assert_ne!(decide(&later, Some(&chosen), Some(&own(2, 70, 2000))), Decision::Apache);
-            // An earlier release wrote this folder, so there is no `origin` file.
+            // Our folder has no `origin` file, because an earlier release wrote it.
             assert_eq!(decide(&then, None, Some(&own(2, 50, 2000))), Decision::Own);
             let expected = if is_member { Decision::Apache } else { Decision::Unknown };
             assert_eq!(decide(&later, None, Some(&own(2, 50, 2000))), expected);

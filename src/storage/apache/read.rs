@@ -30,7 +30,7 @@ impl Default for Limits {
     }
 }
 
-/// Why a snapshot is invalid. The stream cannot be used afterwards.
+/// Why a snapshot is invalid. After such an error, the input stream cannot be read any further.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum SnapError {
     /// An invalid length or count.
@@ -46,7 +46,7 @@ pub enum SnapError {
     /// Other invalid content.
     #[error("invalid snapshot at offset {offset}: {what}")]
     Malformed {
-        /// The offset in the body.
+        /// The byte offset of the fault in the snapshot's body.
         offset: u64,
         /// The fault that was found.
         what: String,
@@ -102,7 +102,7 @@ pub struct SnapReader {
     section: ReadSection,
     /// Progress through an ACL that has only partly arrived: the bytes scanned and the number of entries left.
     scan: Option<(usize, u32)>,
-    /// The start of an incomplete record.
+    /// The buffered bytes of a record that has only partly arrived.
     kept: Vec<u8>,
     /// Bytes needed before parsing can continue.
     wanted: usize,

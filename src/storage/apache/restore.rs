@@ -38,7 +38,7 @@ const NAME: &str = "the snapshot";
 /// leave the ensemble with no epochs for future elections.
 const EPOCH_MAX: u32 = 1 << 30;
 
-/// The server's own znodes.
+/// The paths of the znodes that the server creates itself.
 const RESERVED: [&str; 4] = ["/", "/zookeeper", "/zookeeper/config", "/zookeeper/quota"];
 
 /// The state in a snapshot file.
@@ -126,8 +126,8 @@ pub fn fingerprint(view: &View) -> u64 {
 }
 
 /// Replaces the state stored in `log` with `state`. `epochs` are the server's saved epochs, or `None` on a standalone
-/// server. The new log gets the id `plan.log_id`. The argument `log_id` is a random id for the old log, needed only if
-/// that log is empty.
+/// server. There are two log ids: `plan.log_id` is for the new log, and `log_id` is for the old log. `log_id` is
+/// random, and is used only if the old log is empty.
 ///
 /// # Errors
 /// If the disk fails. In that case, the server must not start until `install` has been called again and has succeeded.
@@ -156,8 +156,8 @@ pub fn install(
         }
     }
     if epochs.is_some() {
-        // Save the history id separately, so that a full disk causes an error. `epochs::save` would silently keep the
-        // old id.
+        // Save the history id separately, so that a full disk causes an error. On a full disk, `epochs::save` would
+        // silently keep the old id.
         epochs::save_history(disk, plan.history)?;
         epochs::save(disk, EpochChange { current: Some(Epoch(0)), in_doubt: Some(false), ..EpochChange::default() })?;
     }

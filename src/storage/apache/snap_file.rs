@@ -39,9 +39,9 @@ const PIECE_LEN: usize = 256 << 10;
 pub struct Snapshot {
     /// The znodes.
     pub tree: Tree,
-    /// The sessions with their timeouts in ms.
+    /// The timeout of each session, in milliseconds.
     pub sessions: BTreeMap<SessionId, i32>,
-    /// The newest change that the tree may contain.
+    /// The zxid of the newest transaction whose changes the tree may contain.
     pub newest: Zxid,
 }
 

@@ -202,8 +202,8 @@ fn hostile_bytes_are_errors() {
     assert_eq!(read(&rootless, ZXID).err(), Some(SnapError::NoTree(LoadError::NoRoot)));
 }
 
-/// Overwrites bytes throughout the body with several values. The reader must not panic or keep more data than it
-/// received.
+/// Corrupts one byte of the body at a time, trying several values at each position. The reader must return a tree or an
+/// error, and must not panic.
 #[test]
 fn any_flipped_byte_ends_in_a_tree_or_an_error() {
     let (mut trees, mut errors, mut waits) = (0, 0, 0);

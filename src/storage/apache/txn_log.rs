@@ -1,4 +1,4 @@
-//! Reads Apache's `log.<zxid>` files (`FileTxnLog`). The name contains the first zxid.
+//! Reads Apache's `log.<zxid>` files (`FileTxnLog`). The zxid in a file's name is that of its first record.
 //!
 //! ```text
 //! i32 "ZKLG", i32 version 2, i64 number of the database
@@ -43,7 +43,7 @@ pub struct TxnLog {
 /// A valid record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogRecord<'a> {
-    /// Where it begins in the file.
+    /// The offset at which the record begins in the file.
     pub offset: u64,
     /// The transaction, with header and digest.
     pub payload: &'a [u8],
@@ -151,8 +151,9 @@ impl TxnLog {
     }
 
     /// Skips the invalid record that [`Self::look`] has examined, by moving to its last byte. This is possible only if
-    /// the record's length can be determined. Skipping keeps the search for the next record out of this record's data,
-    /// which comes from a client and may resemble a record. Returns whether the invalid record was written completely.
+    /// the record's length can be determined. Without the skip, the search for the next record would scan this record's
+    /// data. That data comes from a client and may resemble a record. Returns whether the invalid record was written
+    /// completely.
     fn skip_bad_record(&mut self) -> bool {
         let Some((head, rest)) = self.buffer[self.at..].split_first_chunk::<HEAD_LEN>() else { return false };
         let (sum, Some(len)) = decode_head(head) else { return false };
@@ -183,7 +184,7 @@ impl TxnLog {
     fn fill(&mut self, disk: &mut dyn Disk, start: usize, len: usize) -> Result<bool, DiskError> {
         while self.buffer.len() < start + len {
             let before = self.buffer.len();
-            // Grow in steps, because `len` may be corrupted.
+            // Grow the buffer in steps, because a corrupted `len` could cause a huge allocation.
             self.buffer.resize(before + PIECE_LEN, 0);
             let read = disk.read(self.file, self.base + before as u64, &mut self.buffer[before..]);
             self.buffer.truncate(before + read.as_ref().map_or(0, |&read| read));
@@ -260,7 +261,8 @@ impl TxnLog {
             if !self.fill(disk, self.at, HEAD_LEN)? {
                 return Ok(None);
             }
-            // A record starts with 4 zero bytes, a nonzero checksum and a nonzero length. This rules out most offsets.
+            // A record starts with 4 zero bytes, a nonzero checksum and a nonzero length. Test that first, because it
+            // rules out most offsets.
             let head = &self.buffer[self.at..self.at + HEAD_LEN];
             let is_like_one = head[..4] == [0; 4] && head[4..8] != [0; 4] && head[8..] != [0; 4];
             if is_like_one && matches!(self.look(disk, self.at)?, Found::Record(_)) && self.is_transaction() {

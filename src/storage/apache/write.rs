@@ -32,7 +32,8 @@ enum WriteSection {
 }
 
 impl SnapWriter {
-    /// Writes the body that follows a SNAP packet. `sessions` are those at the version's zxid, with timeouts in ms.
+    /// Creates a writer for the snapshot body that follows a SNAP packet. `sessions` lists the sessions that exist at
+    /// the zxid of `version`, with their timeouts in milliseconds.
     pub fn new(version: Version, sessions: Vec<(SessionId, i32)>) -> Self {
         Self { is_signed: true, ..Self::unsigned(version, sessions) }
     }
@@ -51,7 +52,7 @@ impl SnapWriter {
         }
     }
 
-    /// Writes `data` instead of the data of the znode at `path`.
+    /// Overrides one znode in the output: the znode at `path` is written with `data` instead of its own data.
     pub fn replacing(self, path: &'static str, data: Vec<u8>) -> Self {
         Self { replaced: Some((path, data)), ..self }
     }

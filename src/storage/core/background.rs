@@ -178,8 +178,8 @@ impl LogCore {
             }
             Background::SnapshotRead => self.complete_snapshot_read(block, result),
             Background::PurgeRemove => self.complete_purge_remove(result),
-            // Ignore a full disk for the marker and for the sync of a zero-filled segment. The marker only helps to
-            // detect corruption, and zero-filling only speeds up appends.
+            // Ignore an out-of-space error when writing the marker or syncing a zero-filled segment. The marker only
+            // helps to detect corruption, and zero-filling only speeds up appends.
             Background::Marker(marker) if is_full => {
                 self.buffers.keep(block);
                 self.marker.complete(&marker);

@@ -80,7 +80,8 @@ impl Frames {
         self.queue.pop_front()
     }
 
-    /// Merges and checksums the next frame in advance, if it fits into the current segment.
+    /// Builds the next frame in advance: merges queued batches and computes the checksums. Does nothing if the first
+    /// batch does not fit into the `room` bytes that are left in the current segment.
     fn prepare_frame(&mut self, room: u64, buffers: &mut SpareBuffers) {
         if self.queue.front().is_some_and(|front| front.frame_len() <= room as usize) {
             self.merge_into_front(room, buffers);

@@ -32,8 +32,9 @@ impl LogCore {
     ) -> Result<(), StorageError> {
         self.close_for_rewrite(disk)?;
         if is_foreign {
-            // Only one replaced state is kept, so remove the earlier one first. Otherwise, after a power failure,
-            // recovery would keep the earlier state and delete the one that is being replaced now.
+            // The files of only one replaced state are kept, so first remove those of any earlier replacement.
+            // Otherwise, after a power failure, recovery would keep those older files and delete the ones being
+            // replaced now.
             self.drop_kept(disk)?;
         }
         match replace(disk, zxid, log_id, &self.options)? {

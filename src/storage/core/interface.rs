@@ -76,8 +76,8 @@ impl Options {
         self
     }
 
-    /// Increases the segment length until the log is sure to accept a batch that holds one maximum-length record plus
-    /// `bytes` bytes. This holds even if the current segment is full, as long as the log can allocate another segment.
+    /// Increases the segment length so that the log can always accept a batch of one maximum-length record plus `bytes`
+    /// more bytes. If the current segment is full, the guarantee requires that the log can allocate another segment.
     #[must_use]
     pub fn with_room_besides(mut self, bytes: u64) -> Self {
         self = self.checked();
@@ -161,9 +161,11 @@ pub enum Command {
     /// Keep the log after this zxid for other servers, even if no local snapshot needs it. `None` releases it. At most
     /// [`KEPT_BYTES_MAX`] bytes are kept, and none while the disk is full.
     Keep(Option<Zxid>),
-    /// Periodic timer, on the order of 100 ms: check for free space again, and write the marker if the log is idle.
+    /// A periodic tick, roughly every 100 ms. The core checks for free space again. If the log is idle, the core also
+    /// writes the marker, which records how far the log is durable.
     Tick,
-    /// Finish the admitted batches, write the marker, then send [`Report::Closed`]. A snapshot in progress is canceled.
+    /// Finish writing the accepted batches, record the log's last durable zxid in `log.marker`, then send
+    /// [`Report::Closed`]. A snapshot in progress is canceled.
     Close,
 }
 
@@ -184,7 +186,7 @@ pub enum Report {
     /// [`Report::InstallFailed`], or if a write to preallocated blocks ran out of space. Even after a decrease, the
     /// caller may still append the batches that it has already admitted.
     Room {
-        /// The limit on the total cost, in bytes.
+        /// The limit on the total `Batch::cost` of all admitted batches, in bytes.
         admit_through: u64,
         /// Whether the device lacks space for another segment. If so, the limit will not grow until space is freed.
         full: bool,
@@ -255,7 +257,8 @@ pub enum Report {
 mod tests {
     use super::*;
 
-    /// A record of the maximum length must be admitted eventually. Otherwise it would block all later writes forever.
+    /// The log must eventually accept a record of the maximum length. Otherwise that record would block all later
+    /// writes forever.
     #[test]
     fn a_record_of_maximum_length_is_eventually_admitted_with_any_configuration() {
         for record_len_max in [1 << 10, 8 << 20, (8 << 20) + 1, 40_000_000, RECORD_LEN_MAX, usize::MAX] {

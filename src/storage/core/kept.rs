@@ -10,8 +10,8 @@
 //! The kept state is removed after two more snapshots, or when the disk is full. A state that is too large is not kept
 //! at all.
 //!
-//! If the power fails while the files are being renamed, only some of them have the suffix. The next startup renames
-//! the remaining files of the same log.
+//! If the power fails while the files are being renamed, only some of them have the suffix. The next startup adds the
+//! suffix to the remaining files of the replaced log.
 
 use super::LogCore;
 use crate::ids::Zxid;
@@ -25,10 +25,11 @@ use crate::storage::snapshot::format::snapshot_zxid;
 /// The suffix of the files that are kept after a snapshot has replaced them.
 pub const KEPT_SUFFIX: &str = ".replaced";
 
-/// The files that a leader's snapshot replaces are not kept if their total size exceeds this limit.
+/// The size limit for keeping the old files after a snapshot from the leader has replaced them. If their total size is
+/// larger, they are not kept.
 const KEPT_BYTES_MAX: u64 = 16 << 30;
 
-/// The kept state is removed once this many snapshots have followed the leader's snapshot.
+/// The `.replaced` files are removed once this many snapshots have been written after the leader's snapshot.
 const LATER_SNAPSHOTS: usize = 2;
 
 /// Whether the file is a snapshot or a segment that was kept after a leader's snapshot replaced it.
@@ -109,7 +110,7 @@ impl LogCore {
         disk.sync_directory()
     }
 
-    /// Removes the `.replaced` files. Called when they are no longer needed or the disk is full.
+    /// Queues the `.replaced` files for removal. Called when they are no longer needed or the disk is full.
     pub(super) fn give_up_kept(&mut self) {
         self.purge.choose(&mut self.kept.files);
     }

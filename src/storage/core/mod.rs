@@ -230,13 +230,13 @@ impl LogCore {
         }
     }
 
-    /// Whether no batch is queued or being written.
+    /// Whether the log is idle: it has no queued batch and is not writing one.
     pub fn is_quiet(&self) -> bool {
         self.frames.is_empty()
     }
 
-    /// Submits the I/O that is ready. Returns `true` if more work can start without a completion. In that case, call it
-    /// again before waiting.
+    /// Submits the I/O that is ready. Returns `true` if more work can start without waiting for I/O to complete. In
+    /// that case, call this method again before waiting.
     pub fn step(&mut self, disk: &mut dyn Disk) -> bool {
         if self.has_ended() {
             return false;

@@ -9,8 +9,8 @@
 //!    the discards for all pieces to the device at once, at its next journal commit.
 //! 3. Remove the rest of the file.
 //!
-//! The purge pauses ([`REST`]) after it frees each piece. The pause is measured by the clock. Counting frames or steps
-//! instead would give a different pause on each machine.
+//! After it frees each piece, the purge pauses for a fixed time ([`REST`]). A pause that lasted a number of log frames
+//! or steps would have a different length on each machine.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -30,7 +30,8 @@ use crate::time::Instant;
 const PIECE_LEN: u64 = 1 << 20;
 /// Maximum bytes freed per step.
 const PIECE_LEN_MAX: u64 = 8 << 20;
-/// The pause after freeing one piece of a file. Freeing a piece costs the device about six operations.
+/// The pause after each purge step, which frees one piece of a file. The pause leaves the device time for other I/O,
+/// because a step costs it about six I/O operations.
 const REST: Duration = Duration::from_millis(40);
 /// The shorter pause between steps while purging lags behind the writes. It applies if more data was written since the
 /// last step than one step normally frees.
@@ -45,7 +46,8 @@ pub(super) fn is_purged(name: &str) -> bool {
     name.strip_suffix(SUFFIX).is_some_and(is_ours)
 }
 
-/// The state of a purge. Its files move from one list to the next as their removal progresses.
+/// The state of a purge, which removes old snapshots and segments. Each file moves through the lists below as its
+/// removal progresses.
 #[derive(Default)]
 pub(super) struct Purge {
     /// The log after this zxid is still needed by another server.
@@ -60,7 +62,7 @@ pub(super) struct Purge {
     renamed: Vec<String>,
     /// Files that were renamed for deletion, and whose new names are durable. The next step frees their blocks.
     dying: VecDeque<String>,
-    /// The first file of `dying` and its remaining length.
+    /// The file whose blocks are being freed, and its remaining length. It is the first file in `dying`.
     freeing: Option<(FileId, u64)>,
     /// Whether blocks of a file were freed and the change still needs a sync.
     needs_sync: bool,
@@ -86,7 +88,7 @@ impl Purge {
         self.kept_after = zxid;
     }
 
-    /// Counts bytes written to the log or to a snapshot.
+    /// Counts bytes written to the log or to a snapshot, to measure how far the purge lags behind new writes.
     pub(super) fn count_written(&mut self, len: usize) {
         self.written = if self.dying.is_empty() { 0 } else { self.written + len as u64 };
     }
@@ -115,7 +117,7 @@ impl LogCore {
         self.choose_segments();
     }
 
-    /// Purges the segments kept only for other servers. Called when the disk is full.
+    /// Purges the segments that were kept only because another server still needs them. Called when the disk is full.
     pub(super) fn purge_kept(&mut self) {
         let retained = self.options.snapshots_retained;
         if self.purge.kept_after.take().is_some() && retained > 0 && self.snapshots.on_disk.len() >= retained {
@@ -123,8 +125,8 @@ impl LogCore {
         }
     }
 
-    /// Selects the segments that the oldest snapshot does not need. Segments that another server needs are kept, up to
-    /// a size limit.
+    /// Selects segments for deletion if the oldest snapshot covers all their records. Segments that another server
+    /// needs are kept, up to a size limit.
     fn choose_segments(&mut self) {
         let oldest = self.snapshots.on_disk[0];
         let kept_after = self.purge.kept_after.unwrap_or(Zxid::MAX);

@@ -25,13 +25,13 @@ impl LogCore {
     pub(super) fn refuse_append(&mut self, append: Append, block: BlockBuf) {
         self.frames.write = FrameWrite::Refused(append, block);
         self.room.record_refused_write();
-        // Normally, a failed preallocation triggers this purge. But no preallocation runs while the frame waits for
-        // space.
+        // Purge here. Normally a failed preallocation triggers the purge, but no preallocation runs while the frame
+        // waits for space.
         self.give_up_kept();
         self.purge_kept();
     }
 
-    /// Whether a frame waits for space, so that [`super::Command::Tick`] has to retry it.
+    /// Whether a frame is waiting for disk space. If so, [`super::Command::Tick`] has to retry its write.
     pub const fn waits_for_room(&self) -> bool {
         self.frames.is_refused() && self.background.is_free()
     }

@@ -20,7 +20,7 @@ use crate::storage::unrepaired::UnrepairedLog;
 /// The contents of a directory after its repair.
 pub(super) struct RepairedLog {
     pub(super) tail: LogTail,
-    /// Zxids of the valid snapshots, ascending.
+    /// The zxids of the valid snapshots, in ascending order.
     pub(super) snapshots: Vec<Zxid>,
     /// Files from before a leader's snapshot replaced this server's state. They are kept for the operator.
     pub(super) kept: Vec<String>,
@@ -46,7 +46,8 @@ pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog, options: &Options
     }
     let mut repaired = clean_up_files(disk, log)?;
     if let Some(zxid) = log.snapshots.installed {
-        // Rename after the cleanup, because an obsolete snapshot of the old log may have had the new name.
+        // Rename the installed snapshot only after the cleanup. Until then, an obsolete snapshot of the old log may
+        // still have the target name.
         disk.rename(&installed_name(zxid), &snapshot_name(zxid))?;
         repaired.snapshots.push(zxid);
     }
@@ -108,8 +109,8 @@ fn clean_up_files(disk: &mut dyn Disk, log: &UnrepairedLog) -> Result<RepairedLo
     Ok(RepairedLog { tail: tail.clone(), snapshots, kept, leftovers, has_marker })
 }
 
-/// Starts a new segment after the recovered snapshot, because the existing segments end before it (see
-/// [`crate::storage::log::LogRepairs::behind_snapshot`]). This makes those segments obsolete.
+/// Starts a new segment after the recovered snapshot, because the existing segments end before that snapshot (see
+/// [`crate::storage::log::LogRepairs::behind_snapshot`]). The existing segments become obsolete.
 ///
 /// # Errors
 /// If a disk operation fails. The directory is then either unchanged or contains the new segment.

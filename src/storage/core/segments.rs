@@ -65,7 +65,7 @@ pub(super) struct OpenSegment {
     pub(super) file: FileId,
     pub(super) sequence: u64,
     pub(super) len: u64,
-    /// Whether zero-filling is finished: either the zeros were synced, or this segment needs none.
+    /// Zeros were written up to this offset. Equals `len` when no more zeros are needed.
     pub(super) zeroed: u64,
     /// Whether zero-filling is finished. It is finished if the zeros were synced, or if this segment is not to be
     /// zero-filled.
@@ -101,7 +101,7 @@ pub(super) enum Next {
     Absent,
     /// The file's blocks are allocated, and its sync is in flight.
     Syncing(OpenSegment),
-    /// The segment is ready for writing.
+    /// The file is synced, but the directory is not synced yet.
     Synced(OpenSegment),
     /// The segment is ready for use.
     Ready(OpenSegment),
@@ -153,10 +153,12 @@ impl LogCore {
         true
     }
 
-    /// Reserves the next segment if there is none. Returns whether an operation was started.
+    /// Reserves disk space for the next segment, unless that segment exists already. Returns whether a disk operation
+    /// was started.
     pub(super) fn do_reserve(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         if self.frames.is_refused() {
-            // A frame write has failed on a full disk, and a new segment would take the space that it waits for.
+            // A frame write has failed on a full disk. A new segment would use up the space that this write is waiting
+            // for.
             return Ok(false);
         }
         // Create the next segment only once the current segment's header is durable. Otherwise a power failure could
@@ -204,8 +206,8 @@ impl LogCore {
         let name = segment_name(sequence);
         let needed = self.frames.queue.front().map_or(0, segment_len_for);
         let mut len = self.options.segment_len_within(disk.free_bytes()).max(needed);
-        // If space is low, the first segment may be shorter than the usual minimum. Starting a session needs a log
-        // write, so without any segment clients could not even read.
+        // If space is low, the first segment may be shorter than the usual minimum. Without any segment, clients could
+        // not even read, because starting a session needs a log write.
         let first = if self.segments.current.is_none() { FIRST_SEGMENT_LEN_MIN } else { u64::MAX };
         let least = self.options.segment_len_min().min(first);
         loop {
@@ -219,8 +221,8 @@ impl LogCore {
         }
     }
 
-    /// Whether a batch waits for a segment that does not fit on the disk. This only happens with an unusually long
-    /// record, because space for all other records is reserved before they are admitted.
+    /// Whether a batch is waiting for a new segment, but the disk has no space for one. This only happens with an
+    /// unusually long record, because space for all other records is reserved before they are admitted.
     pub(super) fn waits_for_segment(&self) -> bool {
         let rest = self.rest_of_segment();
         let fits = |batch: &Batch| FrameLayout::of(batch.record_len_max()).len as u64 <= rest;

@@ -1,8 +1,8 @@
 //! Writes snapshots in slices between appends.
 //!
 //! A snapshot is written under a temporary name, synced, read back, verified and only then renamed. So every file with
-//! a snapshot's name was once complete on the medium. It is published only when the log is durable up to its zxid, so
-//! the log never ends before a snapshot.
+//! a final snapshot name was once complete on disk. The rename also waits until the log is durable up to the snapshot's
+//! zxid, so the log never ends before a snapshot.
 //!
 //! Only a verified snapshot triggers the removal of old files ([`super::purge`]). In ZOOKEEPER-3231, Apache counted
 //! corrupted snapshots and removed the only valid one.
@@ -31,7 +31,7 @@ const SYNC_EVERY: u64 = 8 << 20;
 const INSTALL_SLICE_LEN: usize = 240 << 10;
 
 /// The pause between snapshot slices while clients write. Slices delay clients, because a log sync also waits for
-/// snapshot data in the device cache, and every operation slows other users of the device. In a measurement, a running
+/// snapshot data in the device cache. Each slice also competes with the log for the device. In a measurement, a running
 /// snapshot raised the clients' p99 latency by 16 % with a pause of 1 ms, and by 4 % with this pause.
 const REST: Duration = Duration::from_millis(4);
 /// A snapshot stops pausing between slices once the log has grown too much during the snapshot. The allowed growth is
@@ -109,7 +109,7 @@ pub(super) struct SnapshotJob {
     unsynced: u64,
     /// The records of the slice being put together.
     payload: Vec<u8>,
-    /// The buffer of the last slice.
+    /// The buffer of the previous write or read, kept for reuse.
     block: Option<BlockBuf>,
     failure: Option<DiskError>,
     /// When the last I/O for this snapshot was submitted.
@@ -365,7 +365,8 @@ impl LogCore {
         }
     }
 
-    /// Renames the snapshot to its final name. Returns whether more work can start without waiting for a completion.
+    /// Renames the snapshot to its final name. Returns whether more work can start without waiting for an I/O operation
+    /// to complete.
     fn publish(&mut self, disk: &mut dyn Disk, job: SnapshotJob) -> Result<bool, StorageError> {
         let zxid = job.info.zxid;
         match disk.rename(&job.name, &snapshot_name(zxid)) {

@@ -148,8 +148,8 @@ impl Rig {
         self.reports.iter().rev().find(told).expect("the core sent a report")
     }
 
-    /// Truncates the log to zxid `to` and returns the report. Later appends do not reuse the removed zxids, just as a
-    /// new leader would not.
+    /// Truncates the log to zxid `to` and returns the report. Later appends skip the removed zxids, because a new
+    /// leader would not reuse them either.
     fn truncate(&mut self, to: i64) -> Report {
         self.core.handle(Command::Truncate { to: Zxid(to) });
         self.settle();
@@ -247,7 +247,7 @@ fn space_is_granted_before_use_and_again_when_the_disk_is_no_longer_full() {
     rig.settle();
     let mut refused = 0;
     while refused < 3 {
-        // Stop unless the granted space fits another batch of 20 records, which costs less than 32 KiB.
+        // Append only if the granted space fits another batch of 20 records, which needs less than 32 KiB.
         let (admit_through, full) = rig.room();
         if rig.cost + (32 << 10) > admit_through {
             assert!(full, "the disk only has space for three segments");
@@ -456,8 +456,8 @@ fn renames_of_a_snapshot_installation_are_durable_before_any_file_is_removed() {
             failed += 1;
             // Simulate a restart that sees the unsynced files, and cut the power while the log core opens them.
             let mut log = unrepaired(&rig.disk, installed);
-            // `unrepaired` does not check snapshots. So record here, as recovery would, that the installed snapshot
-            // still has to be renamed.
+            // Recovery would record that the installed snapshot still has to be renamed. The helper `unrepaired` does
+            // not check snapshots, so record it here.
             let is_half_named = log.tail.log_id == Some(5) && rig.disk.files().contains_key(&installed_name(installed));
             log.snapshots.installed = is_half_named.then_some(installed);
             rig.disk.cut_power_after(rig.disk.operations() + operations);

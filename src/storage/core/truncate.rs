@@ -34,8 +34,8 @@ impl LogCore {
                     }
                     Rewritten::NoRoom(error) => {
                         self.reopen_unchanged(disk)?;
-                        // The failed truncation removed the preallocated segment, so first report that the log has less
-                        // space left.
+                        // The failed truncation removed the preallocated segment. Report the reduced log space before
+                        // reporting the failure.
                         self.report_room();
                         self.reports.push_back(Report::TruncateImpossible { to, error: error.into() });
                     }
@@ -61,7 +61,7 @@ enum Plan {
     Impossible(StorageError),
 }
 
-/// A validated truncation.
+/// A planned truncation of the log that has been checked and can be performed.
 struct Truncation {
     to: Zxid,
     log_id: u64,

@@ -8,8 +8,8 @@
 //! ([`ZEROS_PAY_BELOW`]). Zero-filling then stops until the log is idle again.
 //!
 //! While clients write, the next segment is zero-filled at a rate proportional to the appends ([`ZEROS_AHEAD`]).
-//! Zero-filling at full speed would delay them. In a measurement, it saturated the device for a third of a second, and
-//! a log sync took up to 24 ms.
+//! Zero-filling at full speed would delay the clients. In a measurement, it saturated the device for a third of a
+//! second, and a log sync took up to 24 ms.
 
 use super::LogCore;
 use super::background::Background;
@@ -69,7 +69,8 @@ impl LogCore {
         }
     }
 
-    /// Writes a slice of zeros. Returns whether an operation was started.
+    /// Starts the next step of filling a segment with zeros: one write, or the final sync. Returns whether an operation
+    /// was started.
     pub(super) fn do_zero(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         if self.room.copies_on_write() {
             return Ok(false);

@@ -39,7 +39,7 @@ struct Prepared {
     chain_before: u32,
     /// The chained CRC of the last record before offset `end`.
     chain: u32,
-    /// CRCs have been computed for the records before this offset. It is 0 if none has been computed yet.
+    /// The offset up to which the records' CRCs have been computed. It is 0 if no CRC has been computed yet.
     end: usize,
     /// CRCs of the complete sectors between the first record and `end`.
     sectors: Vec<u32>,
@@ -113,7 +113,7 @@ impl Batch {
     }
 
     /// Splits off the leading records that fit into a frame of `frame_len` bytes. Returns `None` if not even one fits.
-    /// The costs of the two parts add up to the original cost.
+    /// The `cost` values of the two resulting batches add up to that of the original batch.
     pub(crate) fn split_front(&mut self, frame_len: usize) -> Option<Self> {
         let bytes = self.block.bytes();
         let mut front = BatchBuilder::new();

@@ -104,7 +104,7 @@ pub mod segment_field {
     pub const MAGIC: usize = 0;
     /// Format version.
     pub const VERSION: usize = MAGIC + 8;
-    /// Length of a block.
+    /// The block size that the segment was written with.
     pub const BLOCK: usize = VERSION + 4;
     /// Log id.
     pub const LOG_ID: usize = BLOCK + 4;
@@ -146,13 +146,13 @@ pub mod frame_field {
     pub const RECORDS_LEN: usize = BLOCKS + 4;
     /// Number of records.
     pub const RECORDS: usize = RECORDS_LEN + 4;
-    /// The chain CRC before the first record.
+    /// The chained CRC of the last record before this frame.
     pub const CHAIN_BEFORE: usize = RECORDS + 4;
     /// The chain CRC after the last record.
     pub const CHAIN_AFTER: usize = CHAIN_BEFORE + 4;
     /// Zxid of the last record before this frame.
     pub const ZXID_BEFORE: usize = CHAIN_AFTER + 4;
-    /// First zxid.
+    /// The zxid of the frame's first record.
     pub const ZXID_FIRST: usize = ZXID_BEFORE + 8;
     /// The zxid of the frame's last record.
     pub const ZXID_LAST: usize = ZXID_FIRST + 8;
@@ -169,7 +169,7 @@ pub mod frame_field {
 pub mod record_field {
     /// The length of the payload in bytes.
     pub const LEN: usize = 0;
-    /// Chained CRC.
+    /// The record's CRC, which continues the CRC chain of the previous records.
     pub const CRC: usize = LEN + 4;
     /// The zxid of the record's transaction.
     pub const ZXID: usize = CRC + 4;
@@ -193,7 +193,8 @@ pub const SEGMENT_LEN_MAX: u64 = 1 << 30;
 pub const FLAG_UNSYNCED: u32 = 1;
 /// The kind of a frame that holds records.
 pub const KIND_RECORDS: u32 = 1;
-/// The frame holds no record and marks where the log continues. Other kinds are reserved for future formats.
+/// The kind of a frame that holds no record and only marks where the log continues. Other kinds are reserved for future
+/// formats.
 pub const KIND_BASE: u32 = 2;
 
 /// The temporary name of the first segment after a truncation or an installed snapshot.
@@ -231,7 +232,7 @@ pub fn segment_sequence(name: &str) -> Option<u64> {
 /// A position between two records, with the state needed to continue the CRC chain.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Position {
-    /// Sequence of the segment; 0 before the first.
+    /// The segment's sequence number, or 0 if the position is before the first segment.
     pub sequence: u64,
     /// Byte offset in the segment, a multiple of the block length.
     pub offset: u64,
@@ -257,20 +258,20 @@ impl fmt::Debug for Position {
 /// A segment's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentHeader {
-    /// The log id.
+    /// The id of the log that this segment belongs to.
     pub log_id: u64,
     /// The segment's sequence number.
     pub sequence: u64,
     /// Length of the file.
     pub segment_len: u64,
-    /// Zxid of the segment's first record.
+    /// The zxid of the segment's first record.
     pub zxid_first: Zxid,
     /// The link to the previous segment: the position at which the log ends there.
     pub previous: Position,
 }
 
 impl SegmentHeader {
-    /// Writes the header into the first block of a segment. The block must be zero.
+    /// Writes the header into the first block of a segment. The block must contain only zeros.
     pub fn encode(&self, block: &mut [u8]) {
         use segment_field::*;
         block[MAGIC..VERSION].copy_from_slice(SEGMENT_MAGIC);
@@ -342,9 +343,9 @@ pub struct FrameHeader {
     pub chain_after: u32,
     /// Zxid of the record that precedes this frame.
     pub zxid_before: Zxid,
-    /// Zxid of its first record.
+    /// The zxid of the frame's first record.
     pub zxid_first: Zxid,
-    /// Zxid of its last record.
+    /// Zxid of the frame's last record.
     pub zxid_last: Zxid,
     /// The frame's flag bits, such as [`FLAG_UNSYNCED`].
     pub flags: u32,
@@ -459,8 +460,8 @@ pub fn batch_cost(records_len: usize) -> u64 {
     bytes.next_multiple_of(BLOCK_LEN) as u64
 }
 
-/// Fills in the CRCs of a frame whose header fields, records and padding are in place. `known` holds precomputed CRCs
-/// of the first sectors after the header.
+/// Fills in the CRCs of a frame. The header fields, records and padding must already be written. `known` holds
+/// precomputed CRCs of the first sectors after the header.
 pub fn seal_sectors(frame: &mut [u8], layout: FrameLayout, known: &[u32]) {
     use frame_field::*;
     debug_assert_eq!(frame.len(), layout.len);
@@ -486,7 +487,7 @@ pub fn seal_sectors(frame: &mut [u8], layout: FrameLayout, known: &[u32]) {
     put_u32(frame, CRC, crc);
 }
 
-/// The CRC of a record that follows one whose CRC is `chain`. `record` is the whole record, header included.
+/// Computes the CRC of `record`, which includes the record header. `chain` is the CRC of the previous record.
 pub fn record_crc(chain: u32, record: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new_with_initial(chain);
     hasher.update(&record[record_field::LEN..record_field::CRC]);

@@ -16,7 +16,7 @@ use crate::storage::error::StorageError;
 /// A segment in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentInfo {
-    /// Its header.
+    /// The segment's header.
     pub header: SegmentHeader,
     /// Actual length of the file.
     pub len: u64,
@@ -42,12 +42,12 @@ pub struct LogIndex {
     pub log_id: Option<u64>,
     /// The segments in use, oldest first, without gaps.
     pub segments: Vec<SegmentInfo>,
-    /// The reason why `segments` lists no older segment: the segment before its oldest entry is missing or invalid.
-    /// `None` if that entry is the beginning of the log.
+    /// The error that explains why `segments` does not reach further back: the preceding segment is missing or invalid.
+    /// `None` if `segments` starts at the beginning of the log.
     pub below: Option<StorageError>,
     /// Sequence number and length of each segment file after the last one in use, in order.
     pub unopened: Vec<(u64, u64)>,
-    /// Segments made obsolete by a truncation or an installed snapshot.
+    /// The sequence numbers of the segments that a truncation or an installed snapshot has made obsolete.
     pub void: Vec<u64>,
     /// The contents of the marker file.
     pub markers: Markers,
@@ -83,8 +83,8 @@ impl LogIndex {
             let name = segment_name(sequence);
             if let Some(above) = segments.last() {
                 let expected = above.header.previous.sequence;
-                // The newer segment's header names an older segment than this one as its predecessor. So a truncation
-                // or an installed snapshot has made this segment obsolete.
+                // The newer segment's header skips this segment and names an older one as its predecessor. So a
+                // truncation or an installed snapshot has made this segment obsolete.
                 if sequence > expected {
                     void.push(sequence);
                     continue;
@@ -134,7 +134,8 @@ impl LogIndex {
         (first.previous.sequence == 0 && first.sequence > 1).then_some(first.previous.zxid)
     }
 
-    /// The segments hold all records after this zxid. `None` if there are no segments.
+    /// Returns the zxid just before the log's first record. The segments hold all later records. `None` if there are no
+    /// segments.
     pub fn reaches_back_to(&self) -> Option<Zxid> {
         self.segments.first().map(|segment| segment.header.previous.zxid)
     }
@@ -168,8 +169,8 @@ fn header_belongs(
         return foreign(field::SEGMENT_LEN, "its header has an invalid length or back link".to_owned());
     }
     let info = SegmentInfo { header: *header, len };
-    // The newest segment may be shorter than its header says. `Replay::finish` later rejects such a segment, unless the
-    // log ends before the snapshot's zxid.
+    // The newest segment passes this check even if it is shorter than its header says. `Replay::finish` rejects such a
+    // segment later, unless the log ends before the snapshot's zxid.
     if len != header.segment_len && !(above.is_none() && info.is_short()) {
         return Err(info.wrong_length());
     }

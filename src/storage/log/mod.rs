@@ -1,5 +1,5 @@
-//! The transaction log: a CRC chain of records in segment files. Each group commit is one aligned write that is never
-//! modified.
+//! The transaction log: records in segment files, linked by chained CRCs. Each group commit is one aligned write, and
+//! the written data is never modified.
 //!
 //! [`mod@format`] defines the layout, [`batch`] fills buffers, and [`scan`] validates bytes without I/O. Only
 //! [`super::core`] writes to the log files.

@@ -96,7 +96,8 @@ pub fn read_between(
     Err(StorageError::Missing { file: segment_name(replay.at.sequence), offset: replay.at.offset, what })
 }
 
-/// The error for a log that does not reach back to the snapshot or, without a snapshot, to the beginning.
+/// The error for a log whose oldest records are missing. The log must reach back to the snapshot, or to the first
+/// transaction if there is no snapshot.
 fn missing_before(first: &SegmentHeader, from: Zxid) -> StorageError {
     let before = first.previous.zxid;
     let newest =
@@ -236,8 +237,8 @@ impl Replay<'_> {
         }
     }
 
-    /// Reads the next piece, or returns `None` after the last. A piece has at least one frame, except that a segment's
-    /// last piece may be empty.
+    /// Reads the next piece of the log: a run of frames from one segment. Returns `None` at the end of the log. Only
+    /// the last piece of a segment may be empty.
     ///
     /// # Errors
     /// The same errors as [`Self::next_segment`].
@@ -352,7 +353,7 @@ impl Replay<'_> {
         self.index.segments.get(self.next + 1).map_or_else(String::new, |above| segment_name(above.header.sequence))
     }
 
-    /// Checks the files after the last record, and returns the end of the log.
+    /// Checks the files that follow the last record, and returns the end of the log.
     ///
     /// # Errors
     /// [`StorageError::Damaged`] or [`StorageError::Missing`] if data known to be durable is missing, or a power

@@ -44,7 +44,7 @@ pub struct Frame<'a> {
 }
 
 impl<'a> Frame<'a> {
-    /// Its records, in order.
+    /// The frame's records, in order.
     pub fn records(&self) -> Records<'a> {
         Records::new(self.records, self.offset as usize + FRAME_HEADER_LEN)
     }
@@ -187,8 +187,8 @@ fn header_fits(header: &FrameHeader, at: usize, log_id: u64, before: Position) -
     Ok(())
 }
 
-/// Compares each sector with its CRC. Returns the first hole (an unexpected all-zero sector), if any. The error is the
-/// first sector that is neither valid nor zero. Offsets are relative to the frame.
+/// Compares each sector with its CRC. Returns the offset of the first hole (an unexpected all-zero sector), if any.
+/// Fails with the offset of the first sector that is neither valid nor zero. Offsets are relative to the frame.
 fn check_sectors(frame: &[u8], layout: FrameLayout) -> Result<Option<usize>, usize> {
     let crc_at = match layout.table {
         None => frame_field::TABLE,
@@ -253,17 +253,17 @@ pub enum Tail {
     Clean,
     /// A torn write. It may be discarded, and the log continues in a new segment.
     Torn {
-        /// Offset of the first unwritten data.
+        /// The offset of the first sector that the torn write left unwritten.
         offset: u64,
         /// Number of discarded bytes, not counting trailing zeros.
         len: u64,
     },
 }
 
-/// Classifies the data from `at`, where the valid frames of the last segment end. For corruption, the error holds the
-/// offset and a description.
+/// Classifies the rest of the last segment, starting at offset `at`, where its valid frames end. If that data is
+/// corrupted, the error holds the offset and a description.
 pub fn check_tail(segment: &[u8], at: usize, log_id: u64, before: Position) -> Result<Tail, (u64, String)> {
-    // A segment that is full to the last block has no tail.
+    // If the valid frames fill the whole segment, there is nothing to classify.
     if at == segment.len() {
         return Ok(Tail::Clean);
     }
@@ -302,7 +302,8 @@ pub fn check_unopened(segment: &[u8], sequence: u64, log_id: u64, before: Positi
     let no_header = "segment contains data but no header";
     let Some(first) = segment.get(..SEGMENT_HEADER_LEN) else { return Err((0, no_header.to_owned())) };
     if !is_zero(first) {
-        // A torn write cannot explain this: the header is one atomic sector, and the rest of its block stays zero.
+        // The header block is neither valid nor all zeros. A torn write cannot cause that, because the header is one
+        // atomically written sector and the rest of its block stays zero.
         return Err((0, "corrupted segment header".to_owned()));
     }
     let start = Position { sequence, ..before };

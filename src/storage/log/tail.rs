@@ -25,12 +25,13 @@ pub struct LogTail {
     pub end: Position,
     /// Whether appends can continue in the last segment. Otherwise they need a new one.
     pub is_appendable: bool,
-    /// The consecutive segments in use, oldest first. Each entry holds the sequence number and the zxid before the
-    /// first record.
+    /// The consecutive segments in use, oldest first. Each entry holds a segment's sequence number, and the zxid that
+    /// precedes the segment's first record.
     pub segments: Vec<(u64, Zxid)>,
     /// Sequence number and length of a preallocated segment that is still all zero.
     pub prepared: Option<(u64, u64)>,
-    /// The counter to store in the next durable marker (see `marker`). It counts the markers written so far.
+    /// The counter to store in the next marker, which records how far the log is durable (see the `marker` module). The
+    /// counter is the number of markers written so far.
     pub marker_counter: u64,
 }
 
@@ -49,7 +50,7 @@ pub struct LogRepairs {
     pub notes: Vec<String>,
 }
 
-/// The unacknowledged end of a write that a power failure interrupted.
+/// The incomplete, unacknowledged data that a power failure during a write left at the end of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornWrite {
     /// File name.
@@ -164,8 +165,8 @@ impl ReplayEnd<'_> {
                 continue;
             }
             let bytes = read_range(disk, &name, 0, len.min(SEGMENT_LEN_MAX) as usize)?;
-            // The check needs a log id. If no segment header supplies one, take it from the marker or the first frame.
-            // A wrong id makes the check fail, because the CRC chain starts from the log id.
+            // `check_unopened` needs a log id. If no segment header supplies one, take it from the marker or the first
+            // frame. A wrong id is detected, because the CRC chain starts from the log id.
             let log_id = self
                 .index
                 .log_id
@@ -256,7 +257,8 @@ pub(super) fn classify_tail(
         bytes.truncate(bytes.len() / SECTOR_LEN * SECTOR_LEN);
         bytes.resize(info.header.segment_len as usize, 0);
         if let FrameCheck::Good(frame) = check_frame(&bytes, at.offset as usize, info.header.log_id, at) {
-            // The file ends within the frame's zero padding. The records are intact, but still count as torn.
+            // The file ends within the frame's zero padding. Treat the frame as a torn write, although its records are
+            // intact.
             return Ok(Tail::Torn { offset: info.len, len: frame.after.offset - at.offset });
         }
     }

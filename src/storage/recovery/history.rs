@@ -20,7 +20,7 @@ pub(super) fn read_history(
     let mut left = options.history_bytes_max;
     let mut end = Some(tail.end);
     for info in index.segments.iter().rev() {
-        // Skip a newest segment that has a header but was never used. The log then ends in an earlier segment.
+        // Skip the newest segment if it has only a header. In that case the log ends in an earlier segment.
         let Some(through) = end.filter(|end| end.sequence == info.header.sequence) else { continue };
         end = Some(info.header.previous);
         if newest_first.len() >= options.history_records_max || left == 0 {

@@ -17,7 +17,7 @@ use crate::storage::snapshot::{SnapshotFrame, SnapshotReader};
 use crate::tree::{Loader, Part, Tree};
 use crate::wire::txn::TxnDigest;
 
-/// Maximum number of frames that the reader is ahead of the decoders.
+/// Maximum number of frames that the reader may read ahead of the decoders.
 const FRAMES_AHEAD_MAX: usize = 32;
 
 /// The state that the replay starts from.
@@ -124,7 +124,7 @@ struct Load<'a> {
     sessions: BTreeMap<SessionId, i32>,
     lists: Arc<ListNumbers>,
     kind: RecordKind,
-    /// The number of znodes for which each decoder reserves memory in advance.
+    /// The number of sessions, ACLs and znodes loaded so far.
     counts: [u64; 3],
     /// The number of znodes for which each decoder reserves memory in advance.
     znodes_per_part: usize,
@@ -175,7 +175,8 @@ impl Load<'_> {
                 })
                 .collect();
             drop((frames, used_in));
-            // The sender is dropped on every exit path, so that the decoders end.
+            // Move the sender into this closure, so that it is dropped even on an early return. The decoder threads
+            // stop only when it is dropped.
             let frames_in = frames_in;
             while let Some(frame) = reader.next_frame(disk)? {
                 progress(reader.offset());
@@ -212,7 +213,7 @@ impl Load<'_> {
         StorageError::damaged(self.name, offset + (field::PAYLOAD + at) as u64, what)
     }
 
-    /// Loads a frame of sessions or ACLs. Returns `false` for a frame of znodes.
+    /// Loads a frame of sessions or ACLs and returns `true`. For a frame of znodes, loads nothing and returns `false`.
     fn take_small(&mut self, frame: &SnapshotFrame) -> Result<bool, StorageError> {
         let error = |load: &Self, error| load.damaged(frame.offset, error);
         let Some(kind) = kind_of(frame.payload()).map_err(|problem| error(self, problem))? else { return Ok(true) };

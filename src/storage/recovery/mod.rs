@@ -64,7 +64,8 @@ pub struct Recovered {
     /// How often the tree digest differed from the logged digest during the replay, and the zxid of the first mismatch.
     /// A mismatch does not stop recovery. Apache also only counts them (`digest_mismatches_count`).
     pub digest_mismatches: (u64, Option<Zxid>),
-    /// The saved epochs. Without epoch files, or on a standalone server, both are the epoch of the last zxid.
+    /// The saved accepted and current epochs. Without epoch files, or on a standalone server, both equal the epoch of
+    /// the last zxid.
     pub epochs: Epochs,
     /// The most recent records of the log, oldest first, up to the limits in the options.
     pub history: Vec<(Zxid, Bytes)>,
@@ -76,7 +77,7 @@ pub struct Recovered {
 /// one.
 ///
 /// # Errors
-/// If acknowledged data would be missing. The error names the file, the offset and the problem.
+/// If the recovered state would lack acknowledged data. The error names the file, the offset and the problem.
 pub fn recover(
     disk: &mut dyn Disk,
     options: &Options,
@@ -172,7 +173,8 @@ struct Candidates {
     /// The zxid of a snapshot from the leader whose installation took effect, but whose file still has its temporary
     /// name.
     installed: Option<Zxid>,
-    /// The file names of obsolete snapshots. They belong to an earlier log, which a snapshot from the leader replaced.
+    /// The file names of obsolete snapshots. They belong to a log that was discarded when a snapshot from the leader
+    /// was installed.
     void: Vec<String>,
 }
 
@@ -206,7 +208,7 @@ fn candidates(disk: &mut dyn Disk, index: &LogIndex) -> Result<Candidates, Stora
     Ok(found)
 }
 
-/// The state that the replay starts from, and the newer snapshots that were corrupted.
+/// The state that the replay starts from, and the newer snapshots that were skipped because they are corrupted.
 struct Chosen {
     start: Start,
     /// The errors of the corrupted snapshots, newest first.

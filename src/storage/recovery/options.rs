@@ -42,7 +42,7 @@ pub enum Progress {
         /// The size of the snapshot in bytes.
         len: u64,
     },
-    /// Applying the log.
+    /// Recovery is replaying the log.
     Log {
         /// The last transaction applied.
         zxid: Zxid,

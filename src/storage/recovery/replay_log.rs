@@ -64,7 +64,8 @@ pub(super) fn replay_log(
             Ok(tail) => tail,
             Err(panic) => std::panic::resume_unwind(panic),
         };
-        // If both threads failed, report the applying thread's error, because it is earlier in the log.
+        // If both threads failed, report the applying thread's error, because it concerns an earlier position in the
+        // log.
         result?;
         Ok(tail?.expect("the whole log was read, or one of the two sides failed"))
     })

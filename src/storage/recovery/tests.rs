@@ -116,8 +116,8 @@ fn every_kind_of_znode_is_recovered_from_a_snapshot_and_from_the_log() {
     }
 }
 
-/// ZOOKEEPER-4643: a new member may receive transactions from a leader without having taken part in the epoch of those
-/// transactions.
+/// ZOOKEEPER-4643: a new member may stop after it has logged some of the leader's transactions, but before its
+/// synchronization is complete. Recovery must not treat the epoch of those transactions as the member's current epoch.
 #[test]
 fn a_new_member_that_stops_during_its_first_sync_has_no_current_epoch() {
     let mut disk = SimDisk::new(3);

@@ -1,5 +1,5 @@
-//! The content of a simulated file. Log segments are mostly zeros, and every sync and power cut copies them. So only
-//! sectors with data take memory, and copies share them.
+//! The content of a simulated file. Log segments are mostly zeros, and every simulated sync and power cut copies them.
+//! To make this cheap, only sectors with data take memory, and copies of a file share these sectors.
 
 use std::ops::Range;
 use std::sync::Arc;

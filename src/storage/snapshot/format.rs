@@ -51,15 +51,15 @@ pub mod field {
     pub const CRC: usize = MAGIC + 4;
     /// The id of the log that the snapshot belongs to.
     pub const LOG_ID: usize = CRC + 4;
-    /// Zxid of the version.
+    /// The zxid of the tree version that the snapshot holds.
     pub const ZXID: usize = LOG_ID + 8;
     /// The frame's own offset in the file.
     pub const OFFSET: usize = ZXID + 8;
-    /// Number of the frame.
+    /// The frame's sequence number in the file, starting at 0.
     pub const NUMBER: usize = OFFSET + 8;
     /// The kind of the frame.
     pub const KIND: usize = NUMBER + 4;
-    /// Number of blocks.
+    /// Offset of the field that holds the frame's length in blocks.
     pub const BLOCKS: usize = KIND + 4;
     /// Offset of the field that holds the payload length in bytes.
     pub const PAYLOAD_LEN: usize = BLOCKS + 4;
@@ -177,14 +177,14 @@ impl SnapshotWriter {
         self.records
     }
 
-    /// The header frame, which comes first.
+    /// Writes the header frame into `block`. It must be the snapshot's first frame.
     pub fn header(&mut self, block: &mut BlockBuf) {
         assert_eq!(self.number, 0, "a snapshot's header is its first frame");
         let payload = self.info_payload();
         self.frame(FrameKind::Header, &payload, 0, block);
     }
 
-    /// A frame with `count` whole records.
+    /// Encodes a frame into `block`. `payload` holds `count` whole records.
     pub fn records_frame(&mut self, payload: &[u8], count: u32, block: &mut BlockBuf) {
         self.records += u64::from(count);
         self.frame(FrameKind::Records, payload, count, block);
@@ -243,7 +243,7 @@ pub struct FrameInfo {
     pub len: usize,
     /// The length of the payload in bytes. The payload begins at [`field::PAYLOAD`].
     pub payload_len: usize,
-    /// Records in the payload.
+    /// The number of records in the payload.
     pub records: u32,
 }
 

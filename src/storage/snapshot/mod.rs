@@ -17,16 +17,16 @@ use crate::ids::Zxid;
 /// for the frame header and for the last record, which usually crosses the target.
 pub const SNAPSHOT_SLICE_LEN: usize = 30 << 10;
 
-/// Supplies the records of one version, which must not change while it is read.
+/// Supplies the snapshot records of one tree version. That version must not change while it is read.
 pub trait SnapshotSource: Send {
     /// The version's zxid, the number of records of each kind, and the tree digest.
     fn info(&self) -> SnapshotInfo;
     /// Appends whole records to `out` until `out` holds `budget` bytes or no records are left. Returns the number of
     /// records added, which is 0 only at the end of the snapshot.
     fn fill(&mut self, out: &mut Vec<u8>, budget: usize) -> u32;
-    /// Whether this snapshot from the leader belongs to a history that is unrelated to the local state. When a snapshot
-    /// replaces the local state, the log core keeps the old files for the operator. It keeps only one such set of
-    /// files, normally the one from the earliest replacement. If this returns `true`, the core removes that earlier set
+    /// Whether this snapshot comes from a leader whose history is unrelated to the local state. The answer decides
+    /// which old files the log core keeps for the operator when a snapshot replaces the local state. The core keeps
+    /// only one set of old files, normally from the earliest replacement. If this returns `true`, it removes that set
     /// and keeps the files that are being replaced now.
     fn is_of_another_history(&self) -> bool {
         false

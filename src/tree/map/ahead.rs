@@ -42,13 +42,14 @@ impl<E: Entry> Map<E> {
         let mut seen = 0;
         for (slot, _) in &*slots {
             if let Child::Bucket(bucket) = slot.child() {
-                // SAFETY: as above.
+                // SAFETY: the bucket is reachable from this map's root, so it stays alive while the map is borrowed.
                 seen ^= unsafe { bucket.len() };
             }
         }
         for ((slot, _), hash) in slots.iter_mut().zip(hashes) {
             if let Child::Bucket(bucket) = slot.child() {
-                // SAFETY: as above.
+                // SAFETY: the bucket is reachable from this map's root, so it stays alive and unchanged while the map
+                // is borrowed.
                 let leaves = unsafe { bucket.slots() };
                 *slot = leaves.iter().find(|leaf| leaf.extra() == tag(*hash)).copied().unwrap_or(Slot::EMPTY);
             }

@@ -139,7 +139,7 @@ impl Own {
     fn allocate(&mut self, class: usize) -> NonNull<u8> {
         let list = &mut self.lists[class];
         let Some(block) = NonNull::new(list.first) else { return self.allocate_slowly(class) };
-        // SAFETY: a listed block is free, was initialized by `free`, and belongs to this thread.
+        // SAFETY: a block on the free list is unused, was initialized by `free`, and belongs to this thread.
         list.first = unsafe { block.as_ref().next };
         list.len = list.len.saturating_sub(1);
         block.cast()
@@ -179,7 +179,7 @@ impl Own {
         if let Some(rest) = NonNull::new(self.rest.start)
             && steps >= CLASS_MIN
         {
-            // SAFETY: the remainder is unused, `steps` steps long, and shorter than the longest block.
+            // SAFETY: the remainder is unused, holds `steps * STEP` bytes, and is shorter than the longest block.
             unsafe { self.free(rest.cast(), steps) };
         }
         let left = RESTS.lock().unwrap_or_else(PoisonError::into_inner).pop();

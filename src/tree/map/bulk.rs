@@ -129,7 +129,7 @@ impl<E: Entry> Leaves<E> {
 
     fn drop_leaves(&mut self) {
         for (_, slot) in self.leaves.drain(..).filter(|(_, slot)| slot.weight() > 0) {
-            // SAFETY: `self` owns this leaf of `E`, which is alive and not in any map or bag.
+            // SAFETY: `self` owns this live leaf of type `E`. The leaf is not in any map and has not been retired yet.
             unsafe { self.heap.retire(Node::leaf(slot.as_leaf::<E>())) };
         }
     }

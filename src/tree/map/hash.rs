@@ -34,7 +34,7 @@ pub fn hash_bytes(seed: u64, bytes: &[u8]) -> u64 {
 #[derive(Debug)]
 pub struct PrefixHasher<'a> {
     rest: &'a [u8],
-    /// The number of bytes before `rest`.
+    /// The number of bytes that are already hashed into `state`. `rest` holds the remaining bytes.
     passed: usize,
     mask: u64,
     state: u64,
@@ -73,7 +73,7 @@ fn finish(mut state: u64, mask: u64, rest: &[u8], length: usize) -> u64 {
     } else {
         (0, 0)
     };
-    // Mixing in the length distinguishes "a" from "aa", which are read as the same words.
+    // Mix in the length, because "a" and "aa" give the same values of `a` and `b` and would otherwise collide.
     state = fold(a ^ state, b ^ mask.rotate_left(32) ^ length as u64);
     fold(state ^ mask, PI[1])
 }

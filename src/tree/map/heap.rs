@@ -27,8 +27,8 @@
 //!
 //! No locks are needed, because readers write only to the pin, never to the heap or the nodes. Dropping a pin
 //! decrements its count with release ordering, and [`Heap::reclaim`] reads the count with acquire ordering
-//! (`Arc::get_mut`). All reads of a node therefore happen before it is freed. In the other direction, a reader sees all
-//! writes made before the cut, because the channel or lock that passes it the pin synchronizes the two threads.
+//! (`Arc::get_mut`). All reads of a node therefore happen before it is freed. A reader also sees all writes that built
+//! its version, because it receives the pin through a channel or lock, which synchronizes it with the writer.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -78,8 +78,8 @@ impl fmt::Debug for Pin {
 
 struct Pinned {
     version: u64,
-    /// The number of the first part of the map (see the `part` module) that the reader may still read. The reader has
-    /// released all earlier parts with `Pin::give_up`.
+    /// How many parts of the map the reader has released with `Pin::give_up`. A part is a range of hashes (see the
+    /// `part` module). The reader releases the parts in order, and may still read the remaining ones.
     given_up: AtomicU8,
     /// A list shared with the heap. When the heap is dropped, it moves the nodes that readers still use into this list.
     /// Those nodes then stay alive as long as this `Pinned` does.
@@ -120,16 +120,16 @@ struct Version {
     parts: Vec<Vec<Node>>,
     /// The index in `parts` at which `take_before` resumes its search. All lists before this index are empty.
     first_part: usize,
-    /// Whether the heap was rewound to a version older than this one. If so, this version can still be read but cannot
-    /// be a rewind target.
+    /// Whether this version was abandoned by rewinding the heap to an older one. An abandoned version can still be
+    /// read, but the heap cannot be rewound to it.
     abandoned: bool,
 }
 
 impl Version {
-    /// Removes and returns one retired node that this version no longer needs, if there is one. A version without
-    /// readers needs none of its retired nodes. A version with readers still needs those in the parts of the map that
-    /// the readers have not released. Each node in the bag that is still needed moves to `parts` and decrements
-    /// `budget`. The search of the bag stops when `budget` reaches zero.
+    /// Removes and returns one retired node that this version no longer needs, if there is one. Without readers, the
+    /// version needs none of its retired nodes. With readers, it needs a node until they release that node's part of
+    /// the map. While searching `bag`, this moves each needed node to `parts`. `budget` limits the number of moves, and
+    /// is decremented for each.
     fn take(&mut self, budget: &mut usize) -> Option<Node> {
         let Some(pin) = &self.pin else {
             return self.bag.pop().or_else(|| self.take_before(PARTS));
@@ -153,15 +153,15 @@ impl Version {
         self.take_before(usize::from(given_up.0))
     }
 
-    /// Takes a node from any part before `part`.
+    /// Removes and returns a node from one of the lists in `parts` whose index is below `part`.
     fn take_before(&mut self, part: usize) -> Option<Node> {
         while self.first_part < part.min(self.parts.len()) {
             let node = self.parts[self.first_part].pop();
             if node.is_some() {
                 return node;
             }
-            // Free the emptied list. It is not needed again: `take` returns later nodes of this part of the map
-            // straight from the garbage list, `bag`.
+            // Free the emptied list, which is never filled again. From now on, `take` returns the nodes that would
+            // belong in it directly from `bag`.
             self.parts[self.first_part] = Vec::new();
             self.first_part += 1;
         }
@@ -291,8 +291,8 @@ impl Heap {
         true
     }
 
-    /// Rolls back to the older version that the `Pin` in `to` keeps alive. Nodes of that version that were retired
-    /// since then become part of the current version again. Each map must also be rolled back with
+    /// Rolls back to the older version that `to` keeps alive. Any nodes of that version that were retired in the
+    /// meantime become part of the current version again. Each map must also be rolled back with
     /// [`Map::rewind`](super::Map::rewind) before its next edit. That call frees the map's newer nodes.
     ///
     /// A newer version stays readable for as long as a `Pin` refers to it.
@@ -307,9 +307,9 @@ impl Heap {
                 break;
             }
             assert!(version.number != to || !version.abandoned, "rewind to version {to}, which a rewind abandoned");
-            // All nodes in this bag were retired after version `to`, or they would be in an older bag. So any that were
-            // created at or before `to` are visible in `to`. The rewind puts those back in use, so remove them from the
-            // bag.
+            // This version's retired nodes were all retired after version `to`, or they would be in an older bag. Those
+            // created at or before `to` are therefore part of `to`. The rewind puts them back in use, so remove them
+            // from the bags.
             let stats = &mut self.stats;
             version.bags().for_each(|bag| {
                 bag.retain(|node| {
@@ -328,8 +328,8 @@ impl Heap {
     /// Takes ownership of another heap's nodes, for maps that were built separately.
     ///
     /// # Panics
-    /// If the hash seeds differ. Also if either heap has already cut a version, because the version numbers of the two
-    /// heaps would not be comparable.
+    /// If the hash seeds differ, or if `Heap::cut` has already been called on either heap. After such a call, the
+    /// version numbers of the two heaps would not be comparable.
     pub(super) fn absorb(&mut self, mut other: Self) {
         assert!(self.seed == other.seed, "the other heap's maps hash with another seed");
         let is_uncut = |heap: &Self| heap.versions.is_empty() && heap.current == FIRST_VERSION;
@@ -366,7 +366,8 @@ impl Heap {
     /// otherwise after the last such version is dropped.
     ///
     /// # Safety
-    /// The node is alive, no bag holds it, and no root of the current version reaches it any more.
+    /// The node must be alive and not already retired (in a version's `bag`). It must no longer be reachable from any
+    /// root of the current version.
     pub(super) unsafe fn retire(&mut self, node: Node) {
         let created = node.version();
         debug_assert!(created <= self.current, "node is newer than the current version");
@@ -421,7 +422,7 @@ impl Drop for Heap {
             pool.leak();
         }
         assert!(self.graveyard.left.set((left, pool)).is_ok(), "a heap was dropped twice");
-        // The remaining nodes now belong to the graveyard, which the heap and every pin share. They are freed when the
-        // last of these is dropped.
+        // The remaining nodes now belong to the graveyard. They are freed once the heap and every `Pin` have been
+        // dropped.
     }
 }

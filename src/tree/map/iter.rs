@@ -56,7 +56,7 @@ impl<'a, E: Entry> Iter<'a, E> {
     pub(super) fn from(map: &'a Map<E>, cursor: &Cursor) -> Self {
         let mut iter = Self::new(map);
         if cursor.depth == 0 {
-            // The walk had already finished.
+            // The cursor was saved after the iteration had finished.
             iter.depth = 0;
         }
         for depth in 0..cursor.depth {
@@ -89,7 +89,8 @@ impl<'a, E: Entry> Iter<'a, E> {
         Passed(self.part())
     }
 
-    /// The part of the map that the iterator is currently in. Module `part` explains how a map is divided.
+    /// The `Part` (subdivision of the map) that the iterator is currently in. The `part` module explains how a map is
+    /// divided.
     fn part(&self) -> Part {
         let [root, first, second] = [0, 1, 2].map(|depth| self.frames[..self.depth].get(depth));
         // The index of the child that a frame is visiting. `None` unless that child is a branch.
@@ -137,7 +138,8 @@ impl<E: Entry> Map<E> {
             match (one.child(), two.child()) {
                 _ if one == two => {}
                 (Child::Branch(one), Child::Branch(two)) => {
-                    // SAFETY: reachable from the roots of maps borrowed for 'a, so alive and immutable for 'a.
+                    // SAFETY: both branches are reachable from the roots of maps borrowed for 'a, so they are alive and
+                    // immutable for 'a.
                     let (one, two) = unsafe { (one.as_ref(), two.as_ref()) };
                     open.extend(one.slots.iter().zip(&two.slots));
                 }

@@ -168,7 +168,8 @@ impl<E: Entry> Map<E> {
         loop {
             match slot.child() {
                 Child::Branch(branch) => {
-                    // SAFETY: reachable from this map's root, so alive and constant while the map is borrowed.
+                    // SAFETY: the branch is reachable from this map's root, so it is alive and constant while the map
+                    // is borrowed.
                     slot = unsafe { branch.as_ref() }.slots[digit(digits, 0)];
                     digits >>= FANOUT.trailing_zeros();
                 }
@@ -176,7 +177,7 @@ impl<E: Entry> Map<E> {
                     // SAFETY: the bucket is reachable from the root, so it is alive and constant while the map is
                     // borrowed. Its leaves hold entries of type `E`.
                     let found = unsafe { find::<E>(bucket, tag(hash), key) };
-                    // SAFETY: as above.
+                    // SAFETY: the leaf is in that bucket, so it is also alive and constant while the map is borrowed.
                     return found.map(|(_, leaf)| unsafe { &(*leaf.as_ptr()).entry });
                 }
                 Child::Leaf(leaf) => {
@@ -307,8 +308,8 @@ impl<E: Entry> Map<E> {
     /// Rolls this map back to version `to`. `was` is the handle that this map had in that version. Use it together with
     /// [`Heap::rewind`]. The cost is proportional to the number of nodes created since that version.
     pub fn rewind(&mut self, heap: &mut Heap, to: &Pin, was: &Self) {
-        // SAFETY: in the current version, only this root reaches the nodes that are newer than `to`. The next line
-        // replaces the root with that of `was`, which cannot reach those nodes.
+        // SAFETY: in the current version, the nodes that are newer than `to` are reachable only from `self.root`. The
+        // next line replaces that root with the root of `was`, which cannot reach those nodes.
         unsafe { retire_newer::<E>(heap, self.root, to.version()) };
         *self = was.share();
     }
@@ -321,11 +322,12 @@ impl<E: Entry> Map<E> {
                 Child::Branch(branch) => {
                     let index = digit(hash, trail.depth);
                     trail.push(branch, index);
-                    // SAFETY: reachable from this map's root, so alive.
+                    // SAFETY: the branch is reachable from this map's root, so it is alive.
                     slot = unsafe { branch.as_ref() }.slots[index];
                 }
                 Child::Bucket(bucket) => {
-                    // SAFETY: reachable from this map's root, so alive, with leaves of `E`.
+                    // SAFETY: the bucket is reachable from this map's root, so it is alive and its leaves hold entries
+                    // of type `E`.
                     match unsafe { find::<E>(bucket, tag(hash), key) } {
                         Some((index, leaf)) => break (leaf, Some((bucket, index))),
                         None => return KeyPosition::OtherBucket(bucket),
@@ -385,8 +387,8 @@ impl<E: Entry> Map<E> {
     /// is reached, which is modified in place.
     fn put(&mut self, heap: &mut Heap, mut trail: Trail, mut new: Slot) {
         while let Some((branch, index)) = trail.pop() {
-            // SAFETY: the branch is reachable from this map's root, so alive. It is written only if it is writer-owned.
-            // Otherwise it is retired, and its only parent gets the copy in the next iteration.
+            // SAFETY: the branch is reachable from this map's root, so it is alive. It is modified only if it is
+            // writer-owned. Otherwise it is retired, and the next iteration makes its only parent point to the copy.
             unsafe {
                 if branch.as_ref().version == heap.current() {
                     (*branch.as_ptr()).slots[index] = new;
@@ -401,8 +403,8 @@ impl<E: Entry> Map<E> {
         self.root = new;
     }
 
-    /// Like [`Map::put`], but for a removal. If a branch on the trail is left with only a few leaves, it is replaced
-    /// with a single bucket that holds them.
+    /// Like [`Map::put`], but for a removal. If a branch on `trail` (the path from the root) is left with only a few
+    /// leaves, it is replaced with a single bucket that holds them.
     fn put_less(&mut self, heap: &mut Heap, mut trail: Trail, mut new: Slot) {
         while let Some((branch, index)) = trail.pop() {
             // SAFETY: as in `put`. If a branch is replaced with a bucket, the branch is retired and its leaves move to
@@ -637,7 +639,7 @@ unsafe fn retire_newer<E: Entry>(heap: &mut Heap, slot: Slot, newer_than: u64) {
             }
         }
         Child::Branch(branch) => {
-            // SAFETY: see above.
+            // SAFETY: see the comment at the start of this function.
             unsafe {
                 if branch.as_ref().version > newer_than {
                     branch.as_ref().slots.iter().for_each(|&slot| retire_newer::<E>(heap, slot, newer_than));
@@ -648,8 +650,8 @@ unsafe fn retire_newer<E: Entry>(heap: &mut Heap, slot: Slot, newer_than: u64) {
     }
 }
 
-/// Retires a leaf that belongs to the map part `part`. Also retires the nodes of its nested maps that were created
-/// after version `newer_than`.
+/// Retires a leaf. Also retires the nodes of its nested maps that were created after version `newer_than`. `part` is
+/// the section of the map that contains the leaf (see the `part` module).
 ///
 /// # Safety
 /// As for [`retire_newer`].
@@ -670,10 +672,10 @@ fn part_of<E: Entry>(hash: u64) -> Part {
 /// Looks for a key in a bucket.
 ///
 /// # Safety
-/// The bucket is alive, constant while this runs, and holds leaves of `E`.
+/// The bucket must be alive and hold leaves of `E`. It must not change during the call.
 #[inline(always)]
 unsafe fn find<E: Entry>(bucket: Bucket, tag: u16, key: &E::Key) -> Option<(usize, NonNull<Leaf<E>>)> {
-    // SAFETY: by this function's contract.
+    // SAFETY: the caller guarantees that the bucket is alive, does not change, and holds leaves of `E`.
     unsafe {
         for (index, slot) in bucket.slots().iter().enumerate() {
             if slot.extra() == tag {

@@ -174,7 +174,7 @@ pub(super) struct Branch {
 impl Branch {
     pub(super) fn allocate(pool: &mut Pool, version: u64, slots: &[Slot; FANOUT]) -> NonNull<Self> {
         let node = pool.allocate(Layout::new::<Self>()).cast::<Self>();
-        // SAFETY: fresh memory of this layout.
+        // SAFETY: `node` points to newly allocated memory with the layout of a `Branch`.
         unsafe { node.write(Self { version, slots: *slots }) };
         node
     }

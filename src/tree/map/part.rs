@@ -28,7 +28,7 @@ pub(super) const PARTS: usize = FANOUT * FANOUT;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Part(pub(super) u8);
 
-/// The progress of a walk over the map. The walk has finished all parts before the given one.
+/// The progress of a walk over the map. It holds the first part of the map that the walk has not finished.
 #[derive(Clone, Copy, Debug)]
 pub struct Passed(pub(super) Part);
 
@@ -48,9 +48,9 @@ impl Part {
         Self((hash as u8).rotate_left(4))
     }
 
-    /// Returns the part that holds the root's child at index `first`, if that child is a branch or bucket. A walk needs
-    /// the child until it has visited everything below it. The child therefore belongs to the last part whose first
-    /// digit is `first`.
+    /// Returns the `Part` of the branch or bucket that is the root's child at index `first`. A walk needs this node
+    /// until it has visited everything below it. The node therefore belongs to the last part whose first digit is
+    /// `first`.
     #[inline(always)]
     pub(super) fn below(first: usize) -> Self {
         Self::at(first, FANOUT - 1)

@@ -6,10 +6,10 @@
 //! cached. Nodes have no allocator header and are packed in chunks.
 //!
 //! If the free list of the requested size is empty, the pool splits a larger free block before it uses fresh memory. A
-//! growing map leaves many such blocks. Its buckets fill up evenly, so they all outgrow their size at about the same
-//! time, and their old blocks are freed together. Without splitting, a tree that grew to a million znodes would waste a
-//! tenth of its node memory on these blocks. The pieces of a split block are never merged again. Fragmentation is still
-//! bounded, because blocks are split only when more nodes of a size are needed than ever before.
+//! growing map leaves many larger blocks unused. The map's buckets fill up evenly, so they all outgrow their blocks at
+//! about the same time, and those blocks are freed together. Without splitting, a tree that grew to a million znodes
+//! would waste a tenth of its node memory on these blocks. The pieces of a split block are never merged again.
+//! Fragmentation is still bounded, because blocks are split only when more nodes of a size are needed than ever before.
 //!
 //! Chunks return to the system only when the pool is dropped. A shrinking tree keeps its memory for later growth.
 //!
@@ -46,9 +46,9 @@ struct Free {
 }
 
 pub(super) struct Pool {
-    /// The free lists, indexed by block length in steps (words of `STEP` bytes).
+    /// The free lists, indexed by block length in units of `STEP` bytes.
     free: [*mut Free; CLASSES],
-    /// A bit for each list that is not empty.
+    /// A bit mask of the lists in `free` that are not empty.
     non_empty: u64,
     /// The unused remainder of the newest chunk.
     rest: *mut u8,
@@ -180,7 +180,8 @@ impl Pool {
     pub(super) fn absorb(&mut self, mut other: Self) {
         for (own, theirs) in self.free.iter_mut().zip(&mut other.free) {
             while let Some(node) = NonNull::new(*theirs) {
-                // SAFETY: the list holds only free nodes of the other pool, initialized by `push` and in no other list.
+                // SAFETY: the list holds only free nodes of the other pool. `push` has initialized each node, and no
+                // node is in another list.
                 unsafe {
                     *theirs = node.as_ref().next;
                     (*node.as_ptr()).next = *own;
@@ -189,8 +190,8 @@ impl Pool {
             }
         }
         self.non_empty |= other.non_empty;
-        // Keep the unused end of a chunk only if any node fits in it. `add_chunk` reuses these ends, and `allocate`
-        // then assumes that its node fits.
+        // Keep the unused end of a chunk only if even the largest pooled node fits in it. `add_chunk` reuses these
+        // ends, and `allocate` then assumes that its node fits.
         let rests = [(NonNull::new(other.rest), other.rest_len)];
         let rests = rests.into_iter().filter_map(|(rest, len)| Some((rest?, len))).chain(other.other_rests.drain(..));
         self.other_rests.extend(rests.filter(|&(_, len)| len >= POOLED_MAX.max(STEP)));
@@ -287,7 +288,7 @@ mod tests {
         let (mut pool, before) = (heir, held.len());
         for round in 0..1000usize {
             let block = pool.allocate(layout);
-            // SAFETY: a fresh block of this length.
+            // SAFETY: the block was just allocated and is 64 bytes long.
             unsafe { block.write_bytes(round as u8, 64) };
             held.push((block, layout, round as u8));
         }

@@ -36,8 +36,8 @@ const LONG: u8 = u8::MAX;
 /// Immutable reference-counted bytes, shorter than 4 GiB. The handle is packed into 12 bytes.
 #[repr(C, packed(4))]
 pub struct SharedBytes {
-    /// Points to the first byte and is aligned for a [`Count`]. The count precedes it in the same allocation. An empty
-    /// value has no allocation, and the pointer is dangling.
+    /// Points to the value's first byte, and is aligned for a [`Count`]. The reference count precedes that byte in the
+    /// same allocation. An empty value has no allocation, and the pointer is dangling.
     bytes: NonNull<u8>,
     len: u32,
 }
@@ -117,7 +117,7 @@ impl Clone for SharedBytes {
     fn clone(&self) -> Self {
         // Relaxed is enough: passing the clone to another thread provides its own synchronization.
         if self.count().is_some_and(|count| count.fetch_add(1, Ordering::Relaxed) >= OWNERS_MAX) {
-            // Clones are being leaked in a loop. Abort, as `Arc` does.
+            // The count only gets this high if clones are leaked. Abort before it overflows, as `Arc` does.
             abort();
         }
         Self { ..*self }
@@ -127,7 +127,8 @@ impl Clone for SharedBytes {
 impl Drop for SharedBytes {
     #[inline]
     fn drop(&mut self) {
-        // Release, plus acquire for the last owner: all uses of the bytes happen before they are freed.
+        // Every owner decrements with Release, and the last one adds an Acquire fence. This orders all uses of the
+        // bytes before they are freed.
         if self.count().is_some_and(|count| count.fetch_sub(1, Ordering::Release) == 1) {
             fence(Ordering::Acquire);
             // SAFETY: the block was allocated with this layout, and this is its last owner.
@@ -144,8 +145,8 @@ impl fmt::Debug for SharedBytes {
 
 /// An immutable reference-counted string, such as a path.
 ///
-/// Invariant: points to the first byte of a [`SharedBytes`] that holds the length and then the text, as shown in the
-/// module documentation.
+/// Invariant: the pointer refers to the first byte of a [`SharedBytes`]. Those bytes hold the length and then the text,
+/// as shown in the module documentation.
 pub struct SharedStr(NonNull<u8>);
 
 // SAFETY: a `SharedStr` is a `SharedBytes` internally. Threads share only its immutable bytes and its atomic count.
@@ -154,7 +155,7 @@ unsafe impl Send for SharedStr {}
 unsafe impl Sync for SharedStr {}
 
 impl SharedStr {
-    /// Where the text begins, and its length.
+    /// The offset of the text within the block, and the text's length.
     #[inline]
     fn place(&self) -> (usize, usize) {
         // SAFETY: by the invariant, the bytes start with a one-byte or five-byte length.

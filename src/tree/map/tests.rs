@@ -1,5 +1,5 @@
 //! Compares the map with a model under random edits, while versions are held and dropped at random. Every held version
-//! must keep its contents. Each time memory is reclaimed, only the reachable nodes may remain allocated.
+//! must keep its contents. Each time memory is reclaimed, exactly the reachable nodes must remain allocated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -707,7 +707,7 @@ fn lock_newest(newest: &Mutex<Newest>) -> MutexGuard<'_, Newest> {
     }
 }
 
-/// Checks the newest version repeatedly until `done`. Returns the number of walks.
+/// Checks the newest version repeatedly until `done` is set. Returns how many times it iterated over the whole map.
 fn check_versions(reader: u64, seed: u64, newest: &Mutex<Newest>, done: &AtomicBool) -> u64 {
     let mut random = Random::new(1_000 + reader);
     let mut walks = 0u64;
@@ -732,8 +732,8 @@ fn check_versions(reader: u64, seed: u64, newest: &Mutex<Newest>, done: &AtomicB
         assert_eq!(entries, map.len());
         assert_eq!(seen, sum, "a version changed under its reader");
         walks += 1;
-        // `pin` keeps this version's nodes alive, so the writer may free them after this drop. Only the reference count
-        // of `pin` orders our reads before the writer frees the nodes.
+        // Dropping `pin` allows the writer to free this version's nodes. Only the pin's reference count ensures that
+        // the reads above happen before the nodes are freed.
         drop(pin);
         thread::yield_now();
     }

@@ -11,7 +11,8 @@ const TXNS: &[u8] = include_bytes!("apache/txns");
 const STATE: &str = include_str!("apache/state");
 const WORDS: &str = include_str!("apache/words");
 
-/// Parses the records of an Apache log. After a 16-byte header, each entry has a checksum, a length, a record and 'B'.
+/// Parses the records of an Apache log. After a 16-byte header, each entry has a checksum, a length, a record and the
+/// end marker byte `B`.
 fn records() -> Vec<TxnRecord<'static>> {
     let mut reader = Reader::new(TXNS);
     assert_eq!(reader.bytes(16).expect("a header")[..4], *b"ZKLG");

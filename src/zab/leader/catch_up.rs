@@ -75,7 +75,8 @@ impl Leader {
         }
     }
 
-    /// The zxid after which the log must be kept for learners that are catching up, or `None` if there are none.
+    /// The leader must keep all log records after the returned zxid, for learners that are catching up. Returns `None`
+    /// if there are no such learners.
     pub fn log_needed(&self) -> Option<Zxid> {
         let needs_log = |link: &&Link| link.is_catching_up() || link.stage == Handshake::Paused;
         self.links.values().filter(needs_log).map(|link| link.taken).min()
@@ -159,8 +160,8 @@ impl Leader {
         self.catch_up(id, history);
     }
 
-    /// Closes the links of paused learners when a reconfiguration is activated. They would later receive its record as
-    /// ordinary committed history, and so would never activate it.
+    /// Closes the links of paused learners when a reconfiguration is activated. Otherwise these learners would later
+    /// receive the reconfiguration as an ordinary committed record, and would never activate it.
     pub(super) fn close_paused(&mut self) {
         for id in [self.links_in(Handshake::Paused), self.links_in(Handshake::Resuming)].concat() {
             self.close(
@@ -170,7 +171,8 @@ impl Leader {
         }
     }
 
-    /// Sends the uncommitted proposals to a learner that has all committed records, and switches it to live traffic.
+    /// Ends the catch-up of a learner that has all committed records. Sends it the uncommitted proposals, unless it is
+    /// an observer.
     fn go_live(&mut self, id: LinkId, stage: Handshake) {
         let Some(link) = self.links.get_mut(&id) else { return };
         link.stage = stage;

@@ -116,7 +116,8 @@ impl Leader {
         }
     }
 
-    /// Checks that an accepted epoch is plausible for this ensemble; see [`Epoch::LEAP_MAX`].
+    /// Fails if the epoch that `server` has accepted exceeds this leader's `epoch` by more than [`Epoch::LEAP_MAX`].
+    /// Such a server may have data from another ensemble.
     fn check_leap(server: ServerId, accepted: Epoch, epoch: Epoch) -> Result<(), String> {
         if accepted.is_in_reach_of(epoch) {
             return Ok(());
@@ -244,8 +245,8 @@ impl Leader {
     /// Handles the learner's first packet after NEWLEADER, which is normally the ACK of NEWLEADER.
     ///
     /// Apache 3.8 learners log records while they acknowledge NEWLEADER, so the ACK of a proposal may arrive first
-    /// (ZOOKEEPER-4685). Such an early ACK is not an error. The leader records it and keeps waiting for the ACK of
-    /// NEWLEADER. Only then does the early ACK count towards a commit.
+    /// (ZOOKEEPER-4685). Such an early ACK is not an error. The leader records it and keeps waiting. The early ACK
+    /// counts towards a commit only after the ACK of NEWLEADER has arrived.
     pub(super) fn first_ack(
         &mut self,
         now: Instant,
@@ -287,7 +288,8 @@ impl Leader {
     }
 
     pub(super) fn try_establish(&mut self, now: Instant) {
-        // The leader must have saved the epoch itself, which counts as its own ACK. A quorum of others is not enough.
+        // A quorum of other servers is not enough. The leader must have saved the epoch too, which counts as its own
+        // ACK.
         if self.phase != LeaderPhase::Synchronizing || !self.has_quorum(&self.new_leader_acks) {
             return;
         }

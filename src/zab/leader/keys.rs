@@ -17,7 +17,7 @@ use crate::zab::Strangers;
 /// second before it reconnects.
 const RECONNECT: Duration = Duration::from_secs(2);
 
-/// The leader's view of the session password key.
+/// The state from which the leader decides whether the ensemble can use a session password key.
 #[derive(Debug, Default)]
 pub(super) struct Keys {
     is_in_use: bool,
@@ -34,7 +34,7 @@ pub enum KeyPlan {
     /// All members support session password keys. Activate a key, or propose the active key again for members that lack
     /// it.
     Use,
-    /// A server lacks key support: withdraw the key.
+    /// A server does not support session password keys. Withdraw the key.
     Withdraw,
 }
 
@@ -46,7 +46,7 @@ impl Leader {
         }
     }
 
-    /// Whether a server has reported its key support since the last call.
+    /// Whether a server has reported its support (or lack of support) for session password keys since the last call.
     pub const fn take_key_news(&mut self) -> bool {
         std::mem::replace(&mut self.keys.has_news, false)
     }
@@ -142,7 +142,8 @@ impl Leader {
         }
     }
 
-    /// When [`Self::admit_waiting`] can next admit a server, if that time is known.
+    /// Returns the earliest time at which [`Self::admit_waiting`] can admit a server. Returns `None` if no server is
+    /// waiting, or if the session password key must be withdrawn first.
     pub(super) fn admits_waiting_at(&self) -> Option<Instant> {
         self.admits_unable_at().filter(|_| self.links.values().any(|link| link.held.is_some()))
     }

@@ -19,7 +19,7 @@ use crate::time::Instant;
 /// Records when each round of pings began, to determine when a quorum last confirmed this leader.
 #[derive(Debug, Default)]
 pub(super) struct Rounds {
-    /// Rounds that no quorum has answered yet, oldest first.
+    /// The number and start time of each ping round that no quorum has answered yet, oldest first.
     open: VecDeque<(u64, Instant)>,
     /// The latest time at which a quorum is known to have followed this leader.
     confirmed_at: Option<Instant>,

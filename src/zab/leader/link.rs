@@ -34,7 +34,7 @@ pub(super) enum Handshake {
     /// The paused learner has acknowledged NEWLEADER. The leader now sends the records that were committed during the
     /// pause, in the same way as in `CatchingUp`.
     Resuming,
-    /// History and NEWLEADER were sent. The learner does not count towards commits yet.
+    /// The leader has sent its history and NEWLEADER. The learner does not count towards commits yet.
     AwaitNewLeaderAck,
     /// This learner has acknowledged NEWLEADER. The leader still waits for that ACK from a quorum.
     AwaitStart,
@@ -50,7 +50,7 @@ pub(super) struct Link {
     /// Whether the learner has acknowledged UPTODATE. With that ACK, the learner confirms that its history contains
     /// every write that it has ever acknowledged.
     pub(super) is_proven: bool,
-    /// The learner's reported use of the session password key.
+    /// Whether the learner supports session password keys and has one in use, as reported in its handshake.
     pub(super) key: KeyUse,
     /// The learner's first packet, kept while the learner waits to join
     /// ([`Leader::keeps_waiting`](super::Leader::keeps_waiting)).
@@ -71,7 +71,7 @@ pub(super) struct Link {
     pub(super) is_installing: bool,
     /// When the current stage times out. In `Serving`, every packet extends it.
     pub(super) deadline: Instant,
-    /// The last tick in which the learner counts as alive.
+    /// The learner counts as alive up to and including this tick.
     pub(super) alive_until_tick: u64,
     /// All proposals on this link up to this zxid are durable on the learner.
     pub(super) acked: Zxid,
@@ -157,7 +157,7 @@ impl Link {
     }
 
     /// Whether the learner receives live PROPOSAL, COMMIT and INFORM packets. This starts when the leader sends
-    /// NEWLEADER. For a learner that was paused, it starts again when the learner has caught up.
+    /// NEWLEADER. For a paused learner, it starts only when the learner has caught up.
     pub(super) fn is_forwarding(&self) -> bool {
         self.stage >= Handshake::AwaitNewLeaderAck
     }

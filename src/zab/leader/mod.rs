@@ -59,8 +59,8 @@ use crate::wire::quorum::{
 };
 
 /// Maximum number of learner connections (links). An ensemble has at most 255 members, and each may reconnect before
-/// the leader notices that its old link has closed. At the limit, a new link evicts one that has not identified itself
-/// or, failing that, a stranger's link.
+/// the leader notices that its old link has closed. At the limit, a new link evicts a link whose peer has not
+/// identified itself. If there is no such link, it evicts a stranger's link.
 pub const LINKS_MAX: usize = 512;
 
 /// The number of uncommitted proposals at which [`Leader::has_room`] turns false. At twice this number the leader steps
@@ -70,8 +70,9 @@ pub const OUTSTANDING_MAX: usize = 1 << 18;
 /// Maximum bytes of uncommitted proposals, enforced like `OUTSTANDING_MAX`.
 pub const OUTSTANDING_BYTES_MAX: usize = 256 << 20;
 
-/// Maximum bytes of proposals queued on one link, estimated from ping responses and checked in [`Leader::tick`]. A
-/// learner that lags more is disconnected, and rejoins with a DIFF or a snapshot.
+/// The maximum bytes of proposals that may be queued for one learner. The queue size is estimated from ping responses
+/// and checked in [`Leader::tick`]. A learner that exceeds the limit is disconnected, and rejoins with a DIFF or a
+/// snapshot.
 pub const LINK_BYTES_MAX: u64 = 1 << 30;
 
 /// An action for the leader's caller. Actions must be performed in order.
@@ -122,8 +123,8 @@ pub enum LeaderAction {
         /// The reason, for the log message.
         why: String,
     },
-    /// A quorum has synchronized with this leader, so the server can start serving clients. The next zxid is `(epoch,
-    /// 1)`.
+    /// A quorum has synchronized with this leader, so the server can start serving clients. The next zxid has this
+    /// `epoch` and the counter 1.
     Established {
         /// The new epoch.
         epoch: Epoch,
@@ -147,7 +148,7 @@ pub enum LeaderAction {
         designated: ServerId,
     },
     /// A quorum of the newly activated configuration has saved that configuration as committed. These servers can now
-    /// start without the servers of the previous configuration, so the `reconfig` client can be answered.
+    /// restart without the servers of the previous configuration, so the client that sent `reconfig` can be answered.
     Saved,
     /// A learner forwarded a client request. Requests from one link keep their order. For a `sync` request, the caller
     /// must first handle all earlier requests, then pass the `sync` to [`Leader::sync_request`].
@@ -168,7 +169,8 @@ pub enum LeaderAction {
         session: SessionId,
         /// The requested timeout.
         timeout_ms: i32,
-        /// The client's password, if the learner cannot check it. A wrong password must not affect the session.
+        /// The client's password. It is set only if the learner cannot check it. If the password is wrong, the request
+        /// must not affect the session.
         password: Option<Password>,
     },
     /// A learner reports client activity in these sessions.
@@ -211,13 +213,13 @@ pub enum LeaderPhase {
 pub struct LearnerStatus {
     /// The connection to the learner.
     pub link: LinkId,
-    /// Its server id.
+    /// The learner's server id.
     pub server: ServerId,
     /// Whether it connected as an observer.
     pub observer: bool,
     /// Whether the learner serves clients.
     pub synced: bool,
-    /// The last proposal that it acknowledged.
+    /// The last proposal that the learner has acknowledged.
     pub acked: Zxid,
     /// The number of requests that the learner has forwarded.
     pub requests: u64,
@@ -252,7 +254,7 @@ pub struct Leader {
     /// Servers that have accepted the epoch and are ahead of the leader.
     ahead: BTreeSet<ServerId>,
     new_leader_acks: BTreeSet<ServerId>,
-    /// Proposed and not committed, in order.
+    /// The proposals that are not yet committed, oldest first.
     outstanding: VecDeque<broadcast::Proposal>,
     outstanding_bytes: usize,
     /// The total number of bytes proposed so far.
@@ -270,7 +272,7 @@ pub struct Leader {
     retires_at_tick: Option<u64>,
     /// A reconfiguration that this term has activated. Set until a quorum is known to have saved it.
     unsaved: Option<Unsaved>,
-    /// See [`Leader::set_saving`].
+    /// Whether this server is still saving a configuration. See [`Leader::set_saving`].
     is_saving: bool,
     ping_round: u64,
     confirmed_round: u64,
@@ -373,8 +375,8 @@ impl Leader {
         self.retire_if_alone();
     }
 
-    /// Reports that the learner is still receiving or installing the history. Extends its deadline, and also the
-    /// phase's deadline if the learner is a voter.
+    /// Reports that the learner is still receiving or installing the history, and extends the learner's deadline. If
+    /// the learner is a voter, also extends the deadline of the leader's current phase.
     pub fn sync_progress(&mut self, now: Instant, link: LinkId) {
         let deadline = now + self.options.init_timeout();
         let alive = self.tick + u64::from(self.options.init_limit);
@@ -442,7 +444,7 @@ impl Leader {
                 let (session, timeout_ms) = packet.body().and_then(|data| decode_revalidate(data)).map_err(bad)?;
                 let password = packet.data.as_deref().and_then(revalidated_password);
                 if session == SessionId::NONE {
-                    // This is a lease request, not a session revalidation; see `learner::lease`.
+                    // A REVALIDATE without a session is a lease request; see `learner::lease`.
                     link.asked(now);
                     self.acks_changed = true;
                 } else {
@@ -575,8 +577,8 @@ impl Leader {
             }
             let mut alive = vec![self.options.my_id];
             // Observers send no ACKs for proposals, so they do not count toward the quorum, even if a proposed
-            // configuration makes them voters. They do count during the term's first `syncLimit` ticks, so that they
-            // have time to reconnect as followers.
+            // configuration makes them voters. The exception is the term's first `syncLimit` ticks, which gives them
+            // time to reconnect as followers.
             let is_starting = self.tick <= u64::from(self.options.sync_limit);
             let alive_links = self
                 .links

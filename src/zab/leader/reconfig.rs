@@ -10,9 +10,9 @@ use super::{Leader, LeaderAction, LeaderPhase, LinkId};
 use crate::ids::{ServerId, Zxid};
 use crate::quorum::{HostPort, Membership};
 
-/// An activated configuration that a quorum has not yet saved. A member saves it as soon as it learns of the
-/// activation. Until the save completes, the member neither answers the next ping nor disconnects to follow another
-/// leader. So a ping response or a disconnect shows that the member has saved the configuration.
+/// An active configuration that has not yet been saved by a quorum. A member saves the configuration as soon as it
+/// learns of the activation. Until the save completes, the member neither answers the next ping nor disconnects to
+/// follow another leader. So a ping response or a disconnect shows that the member has saved the configuration.
 #[derive(Debug)]
 pub(super) struct Unsaved {
     /// The first ping round after the activation.
@@ -45,8 +45,8 @@ impl Leader {
     /// Observers do not count, even if they are about to become voters, because they do not acknowledge proposals yet.
     ///
     /// A follower that may have lost acknowledged writes does not count either. A new leader must not rely on such a
-    /// follower to establish its epoch. So a quorum that needs this follower could not start a term (seed 16936 of the
-    /// simulator).
+    /// follower to establish its epoch. If the new configuration needed this follower for a quorum, no leader could
+    /// start a term (seed 16936 of the simulator).
     pub fn synced(&self) -> impl Iterator<Item = ServerId> {
         let is_alive = |link: &&Link| self.tick <= link.alive_until_tick;
         let followers = self.links.values().filter(|link| link.is_following() && link.is_proven).filter(is_alive);
@@ -119,9 +119,9 @@ impl Leader {
         }
     }
 
-    /// Counts a disconnected learner as having saved the new configuration. Learners save it before they disconnect to
-    /// follow the next leader, which the reconfiguration designates. The assumption is wrong if the learner crashed. In
-    /// the worst case, the new members then need a server of the previous configuration in order to start.
+    /// Assumes that a disconnected learner has saved the new configuration. Learners save it before they disconnect to
+    /// follow the newly designated leader. The assumption is wrong if the learner crashed. In the worst case, the new
+    /// members then cannot start without a server of the previous configuration.
     pub(super) fn learner_left(&mut self, id: LinkId) {
         let Some(link) = self.links.get(&id).filter(|link| link.has_joined()) else { return };
         let Some(unsaved) = self.unsaved.as_mut().filter(|_| self.retires_at_tick.is_some()) else { return };

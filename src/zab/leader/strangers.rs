@@ -1,8 +1,9 @@
 //! Limits for connections that might come from a non-member. A *stranger* is a server that is in no configuration.
 //!
-//! Anybody who reaches the quorum port can open connections and stay silent, or claim to be a stranger. That must
-//! neither lock out a member nor use unbounded memory. So when there are too many connections, the leader closes the
-//! oldest unidentified one, or else the oldest stranger's.
+//! Anybody who reaches the quorum port can open connections and stay silent, or claim to be a stranger. Such
+//! connections must neither lock out a member nor use unbounded memory. So when there are too many connections, the
+//! leader closes the oldest one that has not identified itself. If there is none, it closes the oldest connection of a
+//! stranger.
 
 use super::link::{Handshake, Link};
 use super::{LINK_BYTES_MAX, Leader, LinkId};
@@ -31,8 +32,8 @@ impl Leader {
         match self.links.get(&link) {
             Some(link) if self.options.decides_term(link.server, link.observer) => LearnerRank::Voter,
             Some(link) if link.stage > Handshake::Greeting && !self.is_limited(link) => LearnerRank::Observer,
-            // A stranger in this stage already has its snapshot, and would time out if it had to wait. So rank it as an
-            // observer.
+            // A stranger in this stage already has its snapshot. Rank it as an observer, because it would time out if
+            // it had to wait under the limits for strangers.
             Some(link) if link.stage == Handshake::Resuming => LearnerRank::Observer,
             _ => LearnerRank::Stranger,
         }
@@ -67,8 +68,8 @@ impl Leader {
         self.options.strangers != Strangers::Accepted && self.is_stranger(link)
     }
 
-    /// Closes the oldest link that has not sent its greeting, or else the oldest link of a stranger. Returns false if
-    /// all links belong to members.
+    /// Closes the oldest link that has not sent its first packet yet. If there is none, closes the oldest link of a
+    /// stranger. Returns false if all links belong to members.
     pub(super) fn make_room_for_link(&mut self) -> bool {
         let oldest =
             |is_wanted: &dyn Fn(&Link) -> bool| self.links.iter().find(|(_, link)| is_wanted(link)).map(|(id, _)| *id);

@@ -40,7 +40,7 @@ pub enum SyncPlan {
 /// Chooses DIFF, TRUNC or SNAP for a learner whose last zxid is `peer`.
 pub fn plan(history: &History, peer: Zxid, force_snapshot: bool) -> SyncPlan {
     let last_processed = history.last_processed();
-    // Apache treats an empty ring as beginning and ending at the tree's zxid.
+    // As in Apache, an empty `history` counts as beginning and ending at the tree's zxid.
     let max = if history.is_empty() { last_processed } else { history.last_record() };
     let is_epoch_start = peer.counter() == 0;
     if force_snapshot {

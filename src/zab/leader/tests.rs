@@ -246,9 +246,9 @@ fn a_leader_truncates_records_that_no_quorum_can_have_acknowledged() {
 }
 
 /// Seed 6450 of the simulator: servers 4 to 6 are a quorum of the proposed configuration, and their logs are longer
-/// than the leader's. They may have committed the extra records without this leader. For that, a quorum of the old
-/// configuration must first have acknowledged either the reconfiguration or a later leader. So the leader may truncate
-/// their logs only if it knows that neither was acknowledged by such a quorum.
+/// than the leader's. They may have committed their extra records without this leader. That is possible only if a
+/// quorum of the old configuration has acknowledged the reconfiguration or a later leader. The leader must rule out
+/// both cases before it truncates their logs.
 #[test]
 fn a_leader_overrules_new_members_only_if_the_old_quorum_lacks_the_proposal() {
     let text = "server.1=a:1:2\nserver.4=d:1:2\nserver.5=e:1:2\nserver.6=f:1:2\nversion=";
@@ -271,9 +271,9 @@ fn a_leader_overrules_new_members_only_if_the_old_quorum_lacks_the_proposal() {
     }
 }
 
-/// With four voters, every quorum includes server 1 (the leader) or server 2. Records that only server 3 has therefore
-/// seem uncommitted and safe to truncate. But servers 1 and 2 are not a quorum, so they may not know the newest
-/// configuration. The leader must keep waiting.
+/// Server 3 has records that servers 1 (the leader) and 2 lack. With four voters, every quorum includes server 1 or 2,
+/// so these records seem uncommitted and safe to truncate. But servers 1 and 2 are not a quorum, so they may not know
+/// the newest configuration. The leader must keep waiting.
 #[test]
 fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=400000007";
@@ -589,8 +589,9 @@ fn snapshot_progress_of_a_voter_extends_the_quorums_sync_deadline() {
     }
 }
 
-/// Simulator seed 17375: a single member has promised a later epoch to another leader, which then failed. That member
-/// cannot join this leader. So this leader steps down after initLimit, and the next one chooses a higher epoch.
+/// One member has accepted a later epoch from another leader, which then failed. That member cannot join the leader
+/// under test. So the leader steps down after initLimit, and the next leader chooses a higher epoch. Seed 17375 of the
+/// simulator found this case.
 #[test]
 fn a_leader_steps_down_for_a_member_that_has_promised_a_later_epoch() {
     let init = Duration::from_secs(20);
@@ -642,8 +643,8 @@ fn a_leader_does_not_step_down_for_a_non_member_or_an_implausible_epoch() {
     assert_eq!((leader.phase(), leader.promised_beyond()), (LeaderPhase::Established, None));
 }
 
-/// A member may raise the epoch only a little, and a non-member not at all. Otherwise any peer that reaches the quorum
-/// port could exhaust the epochs.
+/// A connecting member may raise the leader's new epoch only by a bounded amount, and a non-member may not raise it at
+/// all. Otherwise any peer that reaches the quorum port could use up all epoch numbers.
 #[test]
 fn a_member_raises_the_epoch_by_a_bounded_amount_and_a_non_member_not_at_all() {
     let mut leader = Leader::new(options(), NOW, Epoch(4), Epoch(4), zxid(4, 7));
@@ -848,7 +849,7 @@ fn the_link_limit_evicts_the_oldest_silent_link_then_the_oldest_non_member_never
     assert_eq!(actions(&mut leader), []);
     join(&mut leader, C, follower_info(3, 4), zxid(4, 7), &history());
     assert!(leader.has_link(A) && leader.has_link(B) && leader.has_link(C) && !leader.has_link(LinkId(10)));
-    // The silent links now identify themselves as observers that are in no configuration.
+    // The links that have sent nothing so far now identify themselves as observers that are in no configuration.
     for link in 11..10 + LINKS_MAX as u32 - 2 {
         feed(&mut leader, LinkId(link), info(PacketType::OBSERVERINFO, 1000 + i64::from(link), 4));
     }
@@ -960,8 +961,8 @@ fn the_lease_starts_at_the_send_time_of_pings_that_a_quorum_answered() {
     assert_eq!(leader.serves_until(), woken + lease);
 }
 
-/// Packets must not renew the leader's lease. Old packets can keep arriving from a backlog even after the follower has
-/// left and elected another leader.
+/// The mere arrival of a packet must not renew the leader's lease. Old packets can keep arriving from a backlog even
+/// after the follower has left and elected another leader.
 #[test]
 fn a_steady_stream_of_old_packets_does_not_renew_the_lease() {
     let (step, lease) = (Duration::from_millis(500), Duration::from_secs(3));
@@ -1000,8 +1001,8 @@ fn a_learners_lease_request_waits_only_for_the_leaders_lease() {
     assert_eq!(kinds(&actions(&mut leader), A), [PacketType::PING]);
     leader.packet(woken, A, packet(PacketType::PING, START), &history());
     assert_eq!(actions(&mut leader), std::slice::from_ref(&answer));
-    // The leader's own lease is too old for it to grant a lease to a learner. So it pings first. One ping serves both
-    // requests.
+    // The leader's own lease is too old for it to grant a lease to a learner, so it pings first. The learner asks
+    // twice, but one ping serves both requests.
     let later = woken + Duration::from_millis(600);
     for pings in [vec![PacketType::PING], vec![]] {
         leader.packet(later, A, question(), &history());

@@ -112,9 +112,9 @@ impl Learner {
     /// First, records of epoch 0 come from a standalone server. Two standalone servers use the same zxids for different
     /// records, so such data is foreign unless both ids are known and equal.
     ///
-    /// Second, data from Apache or from earlier releases has no id. Such data is foreign if the leader's history began
-    /// with an empty tree or with a restore, which the leader's id shows. Such a history has had an id from its start,
-    /// so data without an id cannot belong to it.
+    /// Second, data from Apache or from earlier releases has no id. The leader's id shows whether the leader's history
+    /// began with an empty tree or a restore. In both cases, that history has had an id from its start, so data without
+    /// an id is foreign.
     pub fn is_of_another_history(&self) -> bool {
         let is_alone = self.current == Epoch(0) && self.last_logged > Zxid::ZERO;
         let (own, leaders) = (self.told_history(), self.leaders_history);
@@ -124,8 +124,8 @@ impl Learner {
             || is_alone && (own != leaders || own == HistoryId::UNKNOWN)
     }
 
-    /// Whether this server has data, and the leader's history is younger than this server's. A history is younger if it
-    /// started from an empty tree after the other one had begun.
+    /// Whether this server has data and the leader's history is younger. "Younger" means that the leader's history
+    /// started from an empty tree after this server's history had begun.
     pub fn has_younger_leader(&self) -> bool {
         self.last_logged > Zxid::ZERO && self.leaders_history.is_younger_than(self.options.history)
     }

@@ -8,9 +8,10 @@
 //! - The learner acknowledges NEWLEADER before it acknowledges any proposal.
 //! - Packets are queued while a synchronization step waits for the disk.
 //!
-//! Installing a large snapshot may take minutes, and the leader sends nothing during that time. The learner sends PING
-//! twice per tick meanwhile, if the leader accepts such pings ([`crate::wire::quorum::LeaderInfo::takes_signs`]). An
-//! Apache leader does not accept them, and closes the link after `initLimit`.
+//! Installing a large snapshot may take minutes. If the leader accepts keep-alive pings
+//! ([`crate::wire::quorum::LeaderInfo::takes_signs`]), the learner meanwhile sends PING twice per tick, and the leader
+//! sends nothing until the snapshot is installed. An Apache leader does not accept them, and closes the link after
+//! `initLimit`.
 //!
 //! A record goes first to the log ([`LearnerAction::Append`]) and is applied when it is committed
 //! ([`LearnerAction::Commit`]). The caller keeps the record's bytes between these two actions.
@@ -59,8 +60,8 @@ pub enum LearnerAction {
     /// Apply all unapplied records up to this zxid, in order. In normal operation, the action covers one record. At the
     /// start of synchronization, it covers all logged records that the tree does not contain yet.
     Commit(Zxid),
-    /// Durably truncate the log after `to`, and drop the records kept for `Commit`. If the tree is ahead of `to`,
-    /// rebuild it from disk. Answer with [`Learner::truncated`].
+    /// Durably truncate the log after `to`, and drop the appended records that still wait for a `Commit`. If the tree
+    /// is ahead of `to`, rebuild it from disk. Answer with [`Learner::truncated`].
     Truncate {
         /// The zxid of the last record to keep.
         to: Zxid,
@@ -91,8 +92,8 @@ pub enum LearnerAction {
         /// Whether the learner waits until the configuration is durable.
         is_awaited: bool,
     },
-    /// This configuration is now active. This action follows the `Commit` of the reconfiguration's record, or precedes
-    /// `Serving`.
+    /// The given configuration is now active. The learner emits this action after the `Commit` of a reconfiguration's
+    /// record. It also emits it before `Serving`, for the configuration that the leader sent during synchronization.
     ConfigurationActivated {
         /// The configuration.
         text: Bytes,
@@ -101,8 +102,7 @@ pub enum LearnerAction {
     },
     /// Synchronization is complete: serve clients.
     Serving {
-        /// The oldest outstanding `sync` request of this server's clients is complete. All earlier commits have already
-        /// been passed to the caller.
+        /// The leader's epoch.
         epoch: Epoch,
     },
     /// The oldest unanswered `sync` request from this server's clients is complete. The learner has already emitted all
@@ -133,8 +133,8 @@ pub enum LearnerAction {
     Abandon {
         /// The reason, for the log message.
         why: String,
-        /// Whether the leader's records conflict with the local history. If so, set [`Options::want_snapshot`] for the
-        /// next attempt only.
+        /// Whether the leader's records conflict with the local history. If so, the caller sets
+        /// [`Options::want_snapshot`], but only for its next attempt to follow a leader.
         want_snapshot: bool,
     },
 }
@@ -144,7 +144,7 @@ pub enum LearnerAction {
 pub enum LearnerPhase {
     /// The caller is connecting to the leader.
     Dialling,
-    /// Waits for LEADERINFO.
+    /// The learner waits for LEADERINFO.
     AwaitLeaderInfo,
     /// acceptedEpoch is being saved.
     SavingAccepted,
@@ -210,7 +210,7 @@ pub struct Learner {
     pending: VecDeque<Zxid>,
     /// Records that were appended to the log and will be acknowledged once they are durable.
     unacknowledged: VecDeque<Zxid>,
-    /// The configurations of appended but uncommitted reconfigurations.
+    /// The configuration of each reconfiguration that is appended to the log but not committed yet.
     proposed_configurations: VecDeque<(Zxid, Bytes)>,
     /// For each reconfiguration that is committed but not yet activated: its zxid, and the leader that it designates.
     activations: VecDeque<(Zxid, ServerId)>,
@@ -462,7 +462,7 @@ impl Learner {
         self.leaders_history
     }
 
-    /// How the leader uses the session password key, according to its own report.
+    /// The key status that the leader announced: whether it supports a session password key, and whether it uses one.
     pub const fn leaders_key(&self) -> KeyUse {
         self.leaders_key
     }
@@ -514,7 +514,8 @@ impl Refusal {
         Self { why, want_snapshot: false }
     }
 
-    /// The leader's records do not continue the local history.
+    /// Creates a refusal for the case that the leader's records do not continue the local history. It requests a
+    /// snapshot.
     const fn gap(why: String) -> Self {
         Self { why, want_snapshot: true }
     }

@@ -46,8 +46,8 @@ impl Learner {
                 );
                 Err(Refusal::gap(why))
             }
-            // Reject this TRUNC and request a snapshot. A snapshot shows which data would be lost, and installing it
-            // keeps the old files.
+            // Reject this TRUNC and request a snapshot instead. The learner can compare a snapshot with its own data to
+            // see what would be lost. It also keeps its old files when it installs one.
             PacketType::TRUNC if self.is_suspect_rollback(zxid) => {
                 Err(Refusal::gap(format!("received TRUNC to {zxid} from a leader that may have lost its data")))
             }
@@ -252,8 +252,8 @@ impl Learner {
     fn log_committed(&mut self) {
         let is_behind_new_leader = self.phase == LearnerPhase::AwaitUpToDate;
         while let Some((_, record)) = self.unlogged.front().filter(|_| self.committed_count > 0) {
-            // A reconfiguration must wait for UPTODATE, because the older configuration from NEWLEADER must be
-            // activated first, and UPTODATE activates it.
+            // A reconfiguration must wait for UPTODATE. That packet activates the older configuration from NEWLEADER,
+            // which must come first.
             if is_behind_new_leader && configuration_of(record).is_some() {
                 return;
             }

@@ -465,8 +465,8 @@ fn progress_pings_are_sent_during_installation_if_the_leader_supports_them() {
             assert_eq!(signs.len(), usize::from(accepts));
             assert!(signs.iter().all(|action| *action == sign(INSTALLING)), "{signs:?}");
         }
-        // The learner applies back-pressure only if the leader also runs this implementation. An Apache leader would
-        // have to buffer the unsent records.
+        // The learner applies back-pressure this early only if the leader is not Apache's. An Apache leader would have
+        // to keep the unsent records in memory.
         let data = long_record(zxid(4, 21), INSTALLING_BYTES_MAX);
         learner.packet(NOW, QuorumPacket::with_data(PacketType::PROPOSAL, zxid(4, 21), data));
         assert_eq!(learner.is_full(), accepts);
@@ -498,8 +498,8 @@ fn new_leader_must_match_the_epoch_and_carries_the_configuration() {
 }
 
 /// UPTODATE does not activate a configuration that was proposed in the leader's current epoch, because that proposal
-/// may never commit. It does activate a configuration from any other epoch, even a later one. A later epoch occurs if
-/// an Apache leader's data was wiped but its configuration files were kept.
+/// may never commit. UPTODATE does activate a configuration from any other epoch, even a later one. A configuration can
+/// be from a later epoch if an Apache leader's data was wiped but its configuration files were kept.
 #[test]
 fn up_to_date_activates_the_leaders_configuration_unless_its_term_proposed_it() {
     for (version, is_activated) in [("500000000", true), ("500000007", false), ("400000007", true), ("900000007", true)]
@@ -691,8 +691,8 @@ fn an_epoch_above_the_maximum_is_refused() {
     }
 }
 
-/// A learner accepts only a small epoch increase if no other server confirms the leader's epoch. Otherwise any peer at
-/// the leader's address could exhaust the epochs of all members.
+/// A learner accepts a large epoch increase only if a quorum reports that epoch. Without this limit, any peer at the
+/// leader's address could announce a huge epoch and so use up the epoch numbers of all members.
 #[test]
 fn a_large_epoch_increase_is_refused_unless_a_quorum_reports_it() {
     let follows = |accepted: u32, reported_epoch: u32, epoch: u32| {

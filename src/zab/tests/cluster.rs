@@ -495,7 +495,8 @@ impl Cluster {
             learner.request(SessionId(7), 1, OpCode::CREATE, Bytes::from_static(b"/a"), Vec::new());
             return self.carry_out(id);
         }
-        // Send most writes to the newest leader, so that the runs also cover a replaced leader that receives no writes.
+        // An old leader may not know yet that it was replaced. Send most writes to the newest leader, so that some runs
+        // leave the old leader idle.
         let newest = self.ids().into_iter().filter(|id| is_ready(&self.nodes[id])).max_by_key(|id| self.summary(*id));
         let chosen = if self.random.chance(80) { newest } else { self.pick(is_ready) };
         if let Some(id) = chosen {

@@ -7,10 +7,10 @@ use crate::replica::core::{BATCH_COST_MAX, Core};
 use crate::storage::log::{Batch, BatchBuilder};
 use crate::zab::WAITING_BYTES_MAX;
 
-/// Maximum bytes of records that may wait for log space. Above this limit the learner disconnects from the leader. It
-/// cannot rely on the leader to notice the lag, because an observer sends no ACKs that the leader could miss. The limit
-/// exceeds the leader's in-memory history (64 MiB, `zab::history`), which a joining learner may receive all at once. So
-/// a learner with a slow disk can still join.
+/// The maximum size in bytes of the records that wait for log space. Above this limit, the learner disconnects from the
+/// leader. The learner cannot rely on the leader to notice the lag, because observers send no ACKs. The limit is larger
+/// than the leader's in-memory history (64 MiB, `zab::history`), which a joining learner may receive all at once. A
+/// learner with a slow disk can therefore still join.
 const HELD_BYTES_MAX: u64 = 128 << 20;
 
 /// The backlog limit while the learner is catching up. `HELD_BYTES_MAX` applies once the learner serves clients and has

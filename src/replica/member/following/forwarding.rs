@@ -114,8 +114,8 @@ impl Forwarding {
     /// segment of the open batch, so that the reads are served from a tree version without the write.
     pub(super) fn prepare_segment(&self, core: &mut Core, record: &[u8]) {
         let Ok(header) = TxnHeader::decode(&mut Reader::new(record)) else { return };
-        // A `closeSession` that needs several transactions begins with a special createSession record. Treat that
-        // record as the start of the client's `closeSession`.
+        // A `closeSession` that needs several transactions begins with a marker record that has the `createSession`
+        // opcode. Treat that record as the start of the client's `closeSession`.
         let asks_for_end = || self.waiting.end_of(header.session).filter(|_| header.op == OpCode::CREATE_SESSION);
         if let Some(waiting) = self.waiting.front(header.session, header.cxid).or_else(asks_for_end) {
             waiting.begin_write(core);

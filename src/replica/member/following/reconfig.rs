@@ -1,4 +1,4 @@
-//! A learner's part in a reconfiguration.
+//! How a learner handles a reconfiguration.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ use crate::zab::{Learner, LearnerPhase};
 pub(super) struct Reconfiguration {
     /// The session that requested the last committed reconfiguration, if its client is connected to this server.
     requested_by: Option<SessionId>,
-    /// Whether the open batch holds the response to the `reconfig` request that the session in `requested_by` sent.
+    /// Whether the open batch holds the response to a `reconfig` request. `requested_by` names the requesting session.
     is_answer_open: bool,
-    /// Whether this server waits for confirmation that a quorum has saved the configuration that a local client
-    /// requested.
+    /// Whether this server is waiting for confirmation that a quorum has saved the new configuration. Set only if a
+    /// local client requested the reconfiguration.
     awaits_quorum: bool,
     leaves: Option<StepDown>,
 }
@@ -36,10 +36,10 @@ impl Reconfiguration {
         std::mem::take(&mut self.is_answer_open) && (configurations.is_saving() || self.awaits_quorum)
     }
 
-    /// Call this when a configuration is activated. Returns a client's session if that client requested the
-    /// configuration through this server and the leader is unchanged. The caller must then send a `sync` with that
-    /// session id, to learn when a quorum has saved the configuration. The response to the client is held back until
-    /// the leader answers that `sync`.
+    /// Call this when a configuration is activated. If a client of this server requested the configuration and the
+    /// leader is unchanged, returns that client's session. The caller must then send a `sync` with that session id, to
+    /// learn when a quorum has saved the configuration. The response to the client is held back until the leader
+    /// answers the `sync`.
     ///
     /// The answer to the `sync` proves that a quorum has saved the configuration. The leader sends that answer only
     /// after a quorum has answered a later ping or acknowledged a later proposal. A member does neither until it has
@@ -69,8 +69,8 @@ impl Reconfiguration {
         self.leaves.is_some()
     }
 
-    /// Once this server and a quorum have saved the new configuration, answers the client that requested it, or carries
-    /// out the planned step down.
+    /// Does nothing until both this server and a quorum have saved the new configuration. After that, it either answers
+    /// the client that requested the reconfiguration, or performs the scheduled step-down.
     pub(super) fn finish_if_saved(&mut self, cx: &mut Context<'_>) -> Step {
         if cx.configurations.is_saving() || self.awaits_quorum {
             return Ok(());

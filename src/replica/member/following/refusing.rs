@@ -8,9 +8,9 @@
 //!
 //! Two unrelated histories can also meet in an election, when all servers start together. The election then picks one
 //! by epoch and length. A member with the losing history normally follows the winner, and keeps its replaced files on
-//! disk. In two cases the member refuses to follow instead. First, a history that began later never replaces an older
-//! one, even if it has reached a later epoch. Second, a standalone server's data is never replaced, because it has no
-//! epoch that an election could compare.
+//! disk. It refuses to follow in two cases. The first is that the winning history began later than the member's own,
+//! even if the winner has reached a higher epoch. The second is that the member's data comes from a standalone server,
+//! and thus has no epoch that an election could compare.
 //!
 //! A member that has refused keeps its data, serves no clients and sits out elections, so the others continue without
 //! it. It periodically looks for a leader again, but does not vote. It keeps looking because the operator may have
@@ -63,11 +63,12 @@ pub(super) fn must_not_lose(zab: &Learner, cx: &Context<'_>, loss: &Loss) -> boo
             && (zab.has_younger_leader() || !cx.handover.has_voted_for(zab.leader()))
 }
 
-/// The local data that would be lost by following a leader with a different history and an earlier epoch. The handshake
-/// with such a leader fails before it can send a snapshot, so the data is compared with an empty tree.
+/// Returns the local data that would be lost by following a leader with a different history and an earlier epoch. The
+/// handshake with such a leader fails before the leader can send a snapshot. The leader's tree is therefore unknown,
+/// and an empty tree stands in for it in the comparison.
 pub(super) fn loss_to_younger(zab: &Learner, cx: &Context<'_>) -> Option<Loss> {
-    // Report no loss while a restore from a snapshot file is incomplete. A loss would make this member refuse the
-    // leader and leave the ensemble, but it must keep voting and retry soon.
+    // Report no loss while a restore from a snapshot file is incomplete. During a restore, this member must keep voting
+    // and retry soon. A loss would instead make it refuse the leader and leave the ensemble.
     let is_younger = zab.epoch() == Epoch(0)
         && !zab.awaits_restore()
         && zab.leaders_history().contradicts(cx.disk.epochs().history)
@@ -76,7 +77,8 @@ pub(super) fn loss_to_younger(zab: &Learner, cx: &Context<'_>) -> Option<Loss> {
     cx.core.pipeline().view().loss_by(empty.view())
 }
 
-/// Keeps the local data, logs instructions for the operator, and leaves the ensemble.
+/// Refuses to follow the leader, which keeps the local data intact. Logs instructions for the operator, and leaves the
+/// ensemble.
 pub(super) fn refuse(zab: &Learner, cx: &mut Context<'_>, loss: &Loss) -> StepDown {
     cx.refusal.refuse(cx.now());
     tracing::error!(

@@ -28,17 +28,17 @@ use crate::wire::op::OpCode;
 use crate::wire::txn::TxnHeader;
 use crate::zab::{self, Learner, LearnerAction};
 
-/// Pause between 256 KiB reads while the backlog is large. A few megabytes per second still arrive, so the learner sees pings
-/// and notices a closed connection.
+/// Pause between 256 KiB reads from the leader while the learner's backlog is large. A few megabytes per second still
+/// arrive, so the learner sees pings and notices a closed connection.
 pub(crate) const SLOW_READ_PAUSE: Duration = Duration::from_millis(50);
 
-/// Pause between reads from the leader while synchronization is blocked by a disk operation, which may take minutes.
-/// The learner reads slowly because all data from the leader stays in memory until the operation completes. The leader
-/// expects no response during the operation.
+/// Pause between reads from the leader while a disk operation blocks synchronization. The operation may take minutes,
+/// and all data from the leader stays in memory until it completes, so the learner reads slowly. The leader expects no
+/// response during the operation.
 pub(crate) const STEP_READ_PAUSE: Duration = Duration::from_millis(500);
 
-/// Pause between reads from the leader once the data buffered during a disk operation fills half of the memory allowed
-/// for it. The learner then almost stops reading. The pause ends early when the disk operation completes.
+/// A pause between reads from the leader that almost stops the reading. It applies when the data buffered during a disk
+/// operation reaches half of its memory limit. The pause ends early when the disk operation completes.
 pub(crate) const LONG_READ_PAUSE: Duration = Duration::from_secs(60);
 
 /// The state of a follower or observer.
@@ -100,7 +100,8 @@ impl Following {
         let Phase::Synchronizing { by } = std::mem::replace(&mut self.phase, Phase::Serving { proves_at }) else {
             panic!("a learner starts serving once");
         };
-        // Resume digest checks. By UPTODATE, all transactions that a fuzzy snapshot may partly include have arrived.
+        // Resume the digest checks, which a fuzzy snapshot suspends. Such a snapshot may contain parts of later
+        // transactions, but all of them have arrived by UPTODATE.
         cx.core.pipeline_mut().end_fuzzy();
         cx.core.pipeline_mut().set_leaders_key_use(self.zab.leaders_key());
         reconfiguring::write_config_znode(cx);
@@ -131,7 +132,7 @@ impl Following {
         }
     }
 
-    /// Steps down if a reconfiguration requires it.
+    /// Stops following the leader if a new configuration requires that and has been saved.
     pub(crate) fn leave_if_due(&mut self, cx: &mut Context<'_>) -> Step {
         if self.reconfiguration.is_leaving() { self.reconfiguration.finish_if_saved(cx) } else { Ok(()) }
     }
@@ -158,7 +159,8 @@ impl Following {
             cx.backoff.count_failed_join();
         }
         self.uplink.hang_up(cx.core);
-        // Log the whole backlog. Some of it may already be applied, because a quorum can commit without this server.
+        // Log all records that still wait for log space. Some may already be applied to the tree, because a quorum can
+        // commit without this server.
         self.backlog.append_all(cx.core);
         let log_end = cx.core.log_end();
         for (zxid, record) in self.pending.into_iter().filter(|(zxid, _)| *zxid <= log_end) {
@@ -322,9 +324,9 @@ impl Following {
     }
 }
 
-/// The actions of the ZAB learner.
+/// The methods that perform the ZAB learner's actions.
 impl Following {
-    /// Performs all pending actions.
+    /// Performs all actions that the ZAB learner has queued.
     pub(crate) fn drive(&mut self, cx: &mut Context<'_>) -> Step {
         while let Some(action) = self.zab.poll() {
             self.perform(cx, action)?;

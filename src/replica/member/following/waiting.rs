@@ -70,8 +70,8 @@ impl Waiting {
         Self { after_read: write.after_read, ..Self::new(write.connection, write.xid, write.op) }
     }
 
-    /// Stores what is needed to build the response later and is missing from the leader's transaction: a more precise
-    /// error code, and the indexes of a multi's `create2` operations.
+    /// Stores two details that the response needs, but that the leader's transaction lacks: a more precise error code,
+    /// and the indexes of a multi's `create2` operations.
     pub(super) fn forwarded(self, refused: Option<ErrorCode>, create2s: Vec<u32>) -> Self {
         Self { refused, create2s, ..self }
     }
@@ -156,7 +156,8 @@ impl WaitingLines {
         self.push(session, waiting);
     }
 
-    /// Queues this server's own `sync`, in order with those of clients.
+    /// Queues a `sync` that this server sent without a client request. It shares one queue with the clients' `sync`
+    /// requests, so that the leader's answers are assigned in order.
     pub(super) fn push_own_sync(&mut self) {
         self.syncs.push_back(Sync { session: SessionId::NONE, connection: NOBODY, xid: Xid(0), path: None });
     }

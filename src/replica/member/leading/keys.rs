@@ -1,10 +1,10 @@
-//! The key from which session passwords are derived, in an ensemble (see `session::password` for its use).
+//! Manages the key from which an ensemble derives session passwords. `session::password` explains how the key is used.
 //!
 //! The leader activates a key when every member has connected and can use it. When a server without key support
-//! connects (an Apache server, or an earlier release), the leader withdraws the key. Each member then closes the
-//! connections whose clients received passwords derived from it. The clients connect again, keep their sessions, and
-//! receive passwords computed as in Apache. The new server may join only after that, unless it is needed for a quorum
-//! (`zab::leader::keys`).
+//! connects (an Apache server, or an earlier release), the leader withdraws the key. Each member then disconnects the
+//! clients whose passwords were derived from the key. The clients connect again, keep their sessions, and receive
+//! passwords computed as in Apache. The server without key support may join only after that, unless it is needed for a
+//! quorum (`zab::leader::keys`).
 //!
 //! The leader derives each of these steps from the replicated state, so a new leader continues where the previous one
 //! stopped.

@@ -26,7 +26,7 @@ struct Link {
     greeting: Greeting,
     /// Bytes to send at the end of the turn.
     out: Vec<u8>,
-    /// The synchronization in progress, for metrics.
+    /// The kind of synchronization in progress, if any. Used for metrics.
     syncing: Option<SyncKind>,
 }
 
@@ -144,8 +144,8 @@ impl Links {
         }
     }
 
-    /// Finds a link whose first packet was held back because it claims the id `server`. Removes that packet, and
-    /// returns it with the link's id.
+    /// Finds a link whose first packet was held back because it claims the id `server`, which another link was already
+    /// using. Removes that packet, and returns it with the id of its link.
     pub(super) fn take_contested(&mut self, server: ServerId) -> Option<(LinkId, QuorumPacket)> {
         let (link, entry) = self.links.iter_mut().find(|(_, link)| link.contested() == Some(server))?;
         match std::mem::replace(&mut entry.greeting, Greeting::Delivered) {
@@ -178,8 +178,8 @@ impl Links {
         }
     }
 
-    /// Call this when a learner's synchronization starts, and with `None` when it ends. Updates the metric that counts
-    /// the running synchronizations of that kind.
+    /// Updates the metric that counts the running synchronizations of each kind. Pass the kind in `syncing` when a
+    /// learner's synchronization starts, and `None` when it ends.
     pub(super) fn note_syncing(&mut self, core: &mut Core, link: LinkId, syncing: Option<SyncKind>) {
         let Some(entry) = self.links.get_mut(&link) else { return };
         let before = std::mem::replace(&mut entry.syncing, syncing);

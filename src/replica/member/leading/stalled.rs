@@ -2,9 +2,10 @@
 //! together are another.
 //!
 //! Requests of one origin keep their order, because clients and Apache's learners (`CommitProcessor`) expect responses
-//! in request order. Different origins need no order. So a forwarded request that waits on a full disk blocks neither
-//! other learners nor the leader's own clients. The exception is a session that moves between origins: its old requests
-//! are marked, and rejected when their turn comes ([`StalledLines::moved`]).
+//! in request order. Requests of different origins may overtake each other. So a forwarded request that waits on a full
+//! disk blocks neither other learners nor the leader's own clients. When a session moves to another origin, its new
+//! requests could overtake its old ones. The old requests are therefore marked, and rejected when they leave the queue
+//! ([`StalledLines::moved`]).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

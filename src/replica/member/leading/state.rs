@@ -49,9 +49,9 @@ pub(crate) struct Leading {
     is_configuration_saved: bool,
     /// A postponed decision to step down. It takes effect as soon as this server's configurations are saved.
     leaves: Option<StepDown>,
-    /// For latency metrics: one entry for each batch that is not yet durable locally. It holds the batch's last zxid
-    /// and the creation times of its records. The entries are stored here because a quorum may commit the batch before
-    /// the local disk has it.
+    /// For latency metrics: the last zxid and the records' creation times of each batch that is not yet durable
+    /// locally. They are kept separately from the batch, because a quorum may commit the batch before the local disk
+    /// has it.
     unlogged: VecDeque<(Zxid, Moments)>,
 }
 
@@ -69,8 +69,8 @@ enum Phase {
 
 /// Methods that start and end the leader role.
 impl Leading {
-    /// Starts leading after an election. This server may have won although it is in doubt, that is, it may have lost
-    /// acknowledged writes. Such a server votes only after it has heard from all other voters.
+    /// Starts leading after an election. Even a server that is in doubt (it may have lost acknowledged writes) can win
+    /// an election, once it has heard from all other voters.
     pub(crate) fn start(cx: &mut Context<'_>, mut options: zab::Options) -> Self {
         // A leader that may have lost acknowledged writes must not overrule a follower that has a longer history.
         options.is_counted = !doubt::is_in_doubt(cx);
@@ -115,8 +115,8 @@ impl Leading {
         self.update_key(cx.core)
     }
 
-    /// Steps down if the disk has been full for long enough and the others can elect a leader, or if a reconfiguration
-    /// requires it.
+    /// Steps down in two cases: a reconfiguration requires it, or the disk has been full for long enough and the other
+    /// members can elect a new leader.
     pub(crate) fn leave_if_due(&mut self, cx: &mut Context<'_>) -> Step {
         let is_disk_full = cx.full_disk.is_step_down_due(cx.now(), self.since, cx.options);
         if is_disk_full && self.has_clients() && self.zab.is_dispensable() {
@@ -151,7 +151,7 @@ fn draw_history(cx: &Context<'_>) -> HistoryId {
 
 /// Read-only access to the leader's state.
 impl Leading {
-    /// Whether this server creates transactions.
+    /// Whether this leader is established and can therefore create transactions.
     pub(crate) fn is_deciding(&self) -> bool {
         self.phase == Phase::Established
     }
@@ -169,7 +169,8 @@ impl Leading {
         if self.is_deciding() { Zxid::new(self.zab.epoch(), 0) } else { Zxid::ZERO }
     }
 
-    /// The end of the lease that a quorum has confirmed.
+    /// The time until which this leader may answer clients, as confirmed by a quorum. `None` if it does not serve
+    /// clients.
     pub(crate) fn lease(&self) -> Option<Instant> {
         self.has_clients().then(|| self.zab.serves_until())
     }
@@ -394,10 +395,11 @@ impl Leading {
 
 /// Carries out the actions that the ZAB leader requests.
 impl Leading {
-    /// Performs all pending actions.
+    /// Performs all actions that the ZAB leader has queued.
     pub(crate) fn drive(&mut self, cx: &mut Context<'_>) -> Step {
         self.zab.set_saving(cx.configurations.is_saving());
-        // Session passwords may come from the newest or the committed state, so check both for the password key.
+        // Session passwords may be derived from the key in either the newest or the committed tree version, so check
+        // whether either version has a key.
         let is_in_use = cx.core.pipeline().view().uses_session_key() || self.committed_version.uses_session_key();
         self.zab.set_key_in_use(cx.now(), is_in_use);
         while let Some(action) = self.zab.poll() {
@@ -520,8 +522,9 @@ impl Leading {
         }
     }
 
-    /// Closes the local connection that `session` used before it moved to a learner. Called when the session ends or
-    /// moves back to this server, because the client on that connection may still believe that it holds its locks.
+    /// Closes the local connection that `session` used before it moved to a learner. Otherwise the client on that
+    /// connection could still believe that it holds its locks. Called when the session ends or moves back to this
+    /// server.
     fn close_left(&mut self, core: &mut Core, session: SessionId) {
         if let Some((_, connection)) = self.left.remove(&session) {
             core.reply(connection, ReplyKind::Close);
@@ -547,16 +550,16 @@ impl Leading {
     }
 
     /// Processes a forwarded request, or queues it until the log has space. Unlike a local request, a forwarded request
-    /// waits even if the disk is full. The leader cannot reject it then, because an error reaches the learner as a
-    /// transaction, which needs log space too.
+    /// is not rejected when the disk is full. The error would have to reach the learner in a transaction, which needs
+    /// log space too.
     fn handle_forwarded(&mut self, cx: &mut Context<'_>, link: LinkId, mut learner: LearnerRequest) -> Step {
         let is_ready = || !self.is_deciding() || primary::has_room_for_write(cx.core, &learner.as_request());
         if !self.stalled.holds_up(Origin::Learner(link)) && is_ready() {
             return self.process_forwarded(cx, link, &learner);
         }
-        // Check the session's owner now, because the session may move back to this learner while the request waits.
-        // This request must not run after newer ones that the client sent through another server (simulator seed
-        // 196353).
+        // Check the session's owner before queuing the request. The session may have moved to another server, and may
+        // move back while the request waits. The request must still fail in that case, or it would run after newer
+        // requests that the client sent through the other server (simulator seed 196353).
         if let Some(owner) = cx.core.pipeline().sessions().owner(learner.as_request().session) {
             learner.note_session_owner(owner);
         }
@@ -657,7 +660,7 @@ impl Leading {
     }
 }
 
-/// Reconfiguration.
+/// The methods that handle reconfiguration.
 impl Leading {
     /// Before a `reconfig` request, gives the pipeline the configuration and the synchronized followers.
     fn prepare_reconfiguration(&self, cx: &mut Context<'_>, op: OpCode) {
@@ -725,9 +728,9 @@ impl Leading {
     }
 
     /// Answers the client that requested a reconfiguration, once this server and a quorum of the new configuration have
-    /// saved that configuration. If the leader has decided to step down (`leaves`), it does so as soon as its own save
-    /// completes. It does not wait for the quorum, because the learners have already left, or the wait for them has
-    /// timed out.
+    /// saved that configuration. If the leader has decided to step down (`leaves`), it steps down as soon as its own
+    /// save completes. In that case it does not wait for the quorum: the learners have already left, or the wait for
+    /// them has timed out.
     pub(crate) fn finish_reconfiguration_if_saved(&mut self, cx: &mut Context<'_>) -> Step {
         if cx.configurations.is_saving() {
             return Ok(());

@@ -2,7 +2,7 @@
 //! claim to be members.
 //!
 //! Servers do not authenticate each other. As in an Apache ensemble without quorum SASL or TLS, the quorum port needs a
-//! firewall. These rules limit the damage if there is none.
+//! firewall. The following rules limit the damage if the port has no firewall.
 //!
 //! - Without `reconfigEnabled`, only members may follow.
 //! - With `reconfigEnabled`, strangers may follow, because a server must follow before `reconfig` adds it. The leader
@@ -39,9 +39,9 @@ use crate::wire::op::OpCode;
 use crate::wire::quorum::{LearnerInfo, QuorumPacket};
 use crate::zab::{Leader, Strangers};
 
-/// Returns the server id that a new connection claims in its first packet, if a server with that id is already
-/// connected from another address. A member that has only changed its address is not reported: its old connection is
-/// closed or has been silent for a tick, so it does not count as connected.
+/// Detects two servers that use the same id. Returns the id in the first packet of a new connection, if a server with
+/// that id is already connected from another address. A member that has only changed its address is not reported,
+/// because its old connection is closed or has been silent for a tick.
 pub(super) fn contested(
     zab: &Leader,
     links: &Links,
@@ -122,8 +122,8 @@ pub(super) fn restrict(zab: &Leader, cx: &Context<'_>, link: LinkId, learner: &m
     if may_act {
         return can_take_session(zab, cx, link, session);
     }
-    // A session that the leader does not list as live may be a local session, which only the learner knows. So it is
-    // treated like a session that this learner owns.
+    // Treat a session that is not live on the leader as owned by this learner. It may be a local session, which only
+    // the learner knows.
     let is_held_here = !sessions.is_live(session) || sessions.owner(session) == Some(owner);
     learner.bar();
     is_held_here
@@ -143,7 +143,8 @@ pub(super) fn can_take_session(zab: &Leader, cx: &Context<'_>, link: LinkId, ses
 }
 
 /// Whether the session id shows that `server` created the session. The top byte of a session id is the low byte of its
-/// creator's id. The result is false if a configured member has the same low byte as `server`.
+/// creator's server id. Returns false if a configured member's id has the same low byte, because that member may be the
+/// creator.
 fn is_created_at(cx: &Context<'_>, server: ServerId, session: SessionId) -> bool {
     let is_of = |server: ServerId| session.0 >> 56 == (server.0 << 56) >> 56;
     let mut members = [Some(cx.configurations.active()), cx.configurations.last_seen()]
@@ -153,7 +154,7 @@ fn is_created_at(cx: &Context<'_>, server: ServerId, session: SessionId) -> bool
     is_of(server) && !members.any(|member| is_of(*member))
 }
 
-/// Whether this identity is the global or the SASL super user.
+/// Whether this identity is a super user: either its scheme is `super`, or it is the SASL user named `super`.
 fn is_super(id: &Id<'_>) -> bool {
     id.scheme == "super" || id.scheme == "sasl" && id.id == "super"
 }

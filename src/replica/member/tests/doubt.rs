@@ -1,4 +1,4 @@
-//! A member rejoins with its history marked as in doubt, or without a history id.
+//! Tests of a member that rejoins with its history marked as in doubt, or without a history id.
 
 use super::*;
 use crate::replica::member::disk::Disk;

@@ -1,4 +1,4 @@
-//! Session closes that take several transactions. Servers 1 and 2 follow, and 3 leads.
+//! Tests of closing a session in several transactions. Servers 1 and 2 are followers, and server 3 is the leader.
 
 use super::*;
 
@@ -103,8 +103,8 @@ fn an_expired_session_is_disconnected_before_its_ephemerals_are_deleted() {
 /// The epoch runs out of zxids while a session is being closed, so the leader steps down.
 #[test]
 fn the_next_leader_completes_a_multi_step_session_close() {
-    // Creating the session and its ephemerals takes eight transactions, and closing it takes five. These limits
-    // therefore end the epoch at every step of the close.
+    // Creating the session and its ephemerals takes eight transactions, and closing it takes five. The loop therefore
+    // ends the epoch once at each step of the close.
     for epoch_txns_max in 8..=13 {
         for asks in [false, true] {
             let mut world = World::with_steps(epoch_txns_max);

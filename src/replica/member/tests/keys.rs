@@ -7,7 +7,7 @@ use crate::wire::connect::Password;
 const SECOND: ConnectionId = ConnectionId { slot: 1, ..CONNECTION };
 
 impl World {
-    /// Creates three servers. Only those in `ids` support keys.
+    /// Creates three servers. Only those in `ids` support session password keys.
     fn with_keys(ids: &[i64]) -> Self {
         let mut world = Self::with("participant", pipeline::Options::default());
         for id in ids {

@@ -168,7 +168,7 @@ fn a_leader_that_cannot_save_its_proposed_configuration_steps_down() {
 fn a_member_without_reconfig_enabled_acknowledges_no_reconfiguration() {
     let mut world = led();
     let first = world.membership(1);
-    // The new server 1 has the default options, without `reconfigEnabled`.
+    // Replace server 1 with one that has the default options, so `reconfigEnabled` is off.
     world.replace(1, false);
     world.run(3_000);
     assert_eq!(world.standings(), [Standing::Following, Standing::Following, Standing::Leading]);

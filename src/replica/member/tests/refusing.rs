@@ -54,7 +54,7 @@ fn standalone_data_is_not_replaced_by_a_history_that_lacks_it() {
         }
         world.up.insert(1);
         let waits = [Standing::Looking, Standing::Following, Standing::Leading];
-        // Server 1 still refuses after several retries.
+        // After several retries, server 1 still refuses to replace its data with the leader's.
         for _ in 0..3 {
             world.run(100_000);
             assert!(world.servers[&1].has_refused() && has_old_data(&world, 1), "after {writes} writes");
@@ -123,7 +123,7 @@ fn a_member_does_not_follow_an_ensemble_that_lost_its_data() {
         assert_eq!(world.standings()[1..], [Standing::Following, Standing::Leading]);
         let session = world.open_session(2);
         (1..=2).for_each(|xid| world.create(2, session, xid, &format!("/new{xid}")));
-        // Server 1 starts, and ends up neither following nor leading.
+        // Server 1 starts with its old data. It refuses to follow the new leader, and keeps that data.
         world.up.insert(1);
         world.run(100_000);
         assert!(world.servers[&1].has_refused() && has_old_data(&world, 1), "{terms} terms: {:?}", world.standings());

@@ -178,8 +178,8 @@ fn time_without_a_lease_does_not_count_against_sessions() {
     world.run(8_500);
     assert!(world.servers[&3].serves_until() < world.now().instant && is_live(&world));
     world.paused.clear();
-    // The session had 3 s left when the lease expired. The leader restores that time only in whole ticks, but the
-    // session still has more than 1 s left.
+    // The session had 3 s left when the lease expired. The leader compensates for the time without a lease only in
+    // whole ticks. Even so, the session now has more than 1 s left.
     world.run(1_000);
     assert!(world.standings()[2] == Standing::Leading && is_live(&world), "the client has time to reconnect");
     world.run(6_000);

@@ -133,8 +133,9 @@ fn a_non_member_cannot_close_take_over_or_forge_sessions_of_other_servers() {
     assert!(!world.is_live(session));
 }
 
-/// Regression test for seed 11251 of the simulator. The leader must answer a `sync` even if its session has moved to
-/// another server. The learner relies on the order of the answers to assign them to its requests.
+/// Regression test for seed 11251 of the simulator. The leader must answer a `sync` even if the client's session has
+/// moved to another server. The learner pairs answers with requests by their order, so it needs an answer to every
+/// `sync`.
 #[test]
 fn a_sync_of_a_moved_session_does_not_block_later_ones() {
     let mut world = world(true, false);
@@ -202,7 +203,7 @@ fn a_connected_member_cannot_be_replaced_from_another_address() {
         world.has_addresses = has_addresses;
         assert_eq!(world.call(999, ELSEWHERE, 1), LearnerRank::Stranger, "closed");
         assert_eq!(world.standings()[0], Standing::Following);
-        // The member moves to another machine, and its old connection stays open.
+        // The member moves to another machine. Its old connection stays open but goes silent, so it can be replaced.
         world.up.remove(&1);
         world.run(2_500);
         assert_eq!(world.call(999, ELSEWHERE, 1), LearnerRank::Voter);

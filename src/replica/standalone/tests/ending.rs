@@ -27,7 +27,8 @@ fn with_session(session: SessionId, timeout_ms: i32) -> Replica {
     replica_of(Pipeline::new(options, tree, sessions, Zxid(5)))
 }
 
-/// Runs the server until its log has records, then makes them durable.
+/// Runs the replica until it sends a batch to the log, and reports that batch as durable. Returns the messages that it
+/// sent to the shards before that.
 fn step(replica: &mut Replica, now: Now) -> Vec<ToShard> {
     let mut told = Vec::new();
     replica.settle(now);

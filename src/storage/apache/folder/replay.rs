@@ -145,8 +145,8 @@ impl Replay {
                 Next::Damaged { offset, what, next } => {
                     let damage = StorageError::damaged(&name, offset, what);
                     if next.is_some_and(|next| next > HEADER_LEN as u64) && lowest > self.last() {
-                        // Replay needs this corrupted record, so do not skip it. The apparent next record may only be
-                        // client data inside the corrupted one.
+                        // Replay needs this corrupted record, so do not skip it. Bytes that look like the next record
+                        // could be client data inside the corrupted one.
                         self.damaged(damage)?;
                     } else {
                         self.suspect = Some(Suspect { damage, is_torn: false });
@@ -159,7 +159,8 @@ impl Replay {
         }
     }
 
-    /// Handles corruption that loses transactions.
+    /// Handles corruption that makes transactions unreadable. Depending on `self.damage`, it either fails or stops the
+    /// replay at this point.
     fn damaged(&mut self, damage: StorageError) -> Result<(), ReadError> {
         let last = self.last();
         match self.damage {
@@ -209,7 +210,8 @@ impl Replay {
         if !follows {
             self.doubts.push(format!("{name}: the transactions between {last} and {zxid} are missing"));
             if self.damage == Damage::StopBefore {
-                // Stop before the gap, so that the leader fills it: a leader sends only what follows our last zxid.
+                // Stop before the gap, so that the leader sends the missing transactions. It sends only those after our
+                // last zxid.
                 self.is_cut = true;
                 self.dropped += 1;
                 return Ok(zxid);

@@ -233,8 +233,9 @@ fn a_snapshot_releases_its_tree_version_before_verification() {
     assert!(checked > 0, "the snapshot was not read back: {:?}", rig.disk.history());
 }
 
-/// If a durable write is a blocking call, each frame completes within `submit`. Under load the next batch is then
-/// already queued, so the core never waits for the disk. Background work must still run between the frames.
+/// On a disk whose durable writes block, each frame completes within `submit`. Under load the next batch is already
+/// queued by that time, so the log core never waits for a completion. Background work must still run between the
+/// frames.
 #[test]
 fn background_work_progresses_under_constant_load_with_blocking_writes() {
     let mut rig = Rig::new(Options { segment_len: 8 << 20, ..options() });

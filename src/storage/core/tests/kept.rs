@@ -1,5 +1,5 @@
-//! Tests that the log can be read for learners while it is written, and that the segments they need are retained. Also
-//! tests the files that a leader's snapshot replaces.
+//! Tests that the log can be read for learners while it is being written, and that the segments that learners need are
+//! retained. Also tests that the old files are kept when a leader's snapshot from an unrelated history replaces them.
 
 use super::*;
 use crate::storage::log::read_between;
@@ -41,7 +41,7 @@ fn a_part_of_the_log_is_read_while_it_grows() {
     assert!(matches!(missing, StorageError::Missing { .. }), "{missing}");
 }
 
-/// Writes enough records for a snapshot to make segments obsolete, then takes a snapshot.
+/// Writes many records and then takes a snapshot, so that older segments become obsolete.
 fn go_on(rig: &mut Rig) {
     for _ in 0..60 {
         rig.append(5);

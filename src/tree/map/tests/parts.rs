@@ -1,6 +1,6 @@
-//! Tests walks that release the parts of the map that they have already visited. Meanwhile the writer edits, creates
-//! versions, rewinds and frees nodes. Test builds overwrite freed memory, so a use after free shows as a wrong
-//! checksum.
+//! Tests iterations that release the map nodes that they have already visited. During each iteration, the writer edits
+//! the map, creates versions, rewinds and frees nodes. Test builds overwrite freed memory, so a use after free shows as
+//! a wrong checksum.
 
 use super::*;
 

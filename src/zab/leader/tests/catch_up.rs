@@ -91,8 +91,9 @@ fn sign(leader: &mut Leader, now: Instant, zxid: Zxid, history: &History) -> Vec
     actions(leader)
 }
 
-/// A snapshot that counts as sent may still be in the kernel's buffers. The leader must therefore send nothing more
-/// until the learner has installed the snapshot. Otherwise new proposals would pile up in memory.
+/// After the leader has written a snapshot to the socket, the data may still be in the kernel's buffers. The leader
+/// must therefore send nothing more until the learner has installed the snapshot. Otherwise new proposals would pile up
+/// in memory.
 #[test]
 fn nothing_is_sent_while_a_learner_installs_its_state() {
     let (mut leader, mut history) = sending_snapshot();

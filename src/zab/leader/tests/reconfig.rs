@@ -209,8 +209,8 @@ fn a_reconfiguration_needs_both_quorums_and_earlier_proposals_only_the_old_one()
     assert_eq!(all_acknowledge(&mut leader, &[d], 4).last(), Some(&committed(4)));
 }
 
-/// Simulator seed 1319: a learner joined while a reconfiguration was uncommitted. It activated the new configuration
-/// before a quorum of the previous one had acknowledged it.
+/// Regression test for simulator seed 1319. A learner joined while a reconfiguration was uncommitted. The learner
+/// activated the new configuration too early, before a quorum of the old configuration had acknowledged the change.
 #[test]
 fn a_learner_joining_mid_reconfiguration_gets_the_active_configuration_then_the_proposals() {
     let mut leader = leading();
@@ -268,8 +268,8 @@ fn a_reconfiguration_is_saved_when_a_quorum_has_answered_a_later_ping() {
     assert_eq!(pong(&mut leader, B), [], "Saved is reported only once");
 }
 
-/// Seed 1482 of the simulator: the leader counted itself among the servers that had saved a new configuration, although
-/// it was still writing its own configuration files.
+/// The leader must not count itself among the servers that have saved a new configuration while it is still writing its
+/// own configuration files. Seed 1482 of the simulator found this bug.
 #[test]
 fn a_learner_that_asks_whether_a_reconfiguration_is_saved_waits_for_the_leaders_own_files() {
     let mut leader = leading();
@@ -398,8 +398,8 @@ fn a_second_concurrent_reconfiguration_panics() {
     reconfigure(&mut leader, "server.1=a:1:2", 2);
 }
 
-/// If its link stayed open, the joining server would receive the reconfiguration as committed history, and would never
-/// activate it.
+/// The leader must close the joining server's link. Otherwise that server would receive the reconfiguration as
+/// committed history, and would never activate it.
 #[test]
 fn a_joining_server_that_has_not_acknowledged_new_leader_connects_again_after_a_reconfiguration() {
     let mut leader = leading();

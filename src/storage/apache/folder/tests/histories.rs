@@ -1,4 +1,4 @@
-//! Folders that are built record by record: several epochs, wrong digests, fuzzy snapshots.
+//! Tests that build Apache data folders record by record. They cover several epochs, wrong digests and fuzzy snapshots.
 
 use super::*;
 use crate::storage::apache::export::{Imported, write_snapshot};
@@ -190,7 +190,8 @@ fn an_export_after_an_import_leaves_records_to_truncate() {
     let imported = Imported { snapshots: &mut source.clone(), logs: &mut source };
     assert_eq!(export(&mut disk, &how, Some(imported), &mut memory, &mut |_| {}).expect("exported").records, 2);
     let copied = memory.0.take();
-    // Without Apache's folder, the exported log starts with a placeholder record that has the snapshot's zxid.
+    // Export again, this time without the imported Apache folder. The log then starts with a placeholder record that
+    // has the snapshot's zxid.
     let (_, converted) = exported(&mut disk);
     for (files, log) in [(copied, "log.100000002"), (converted, "log.100000004")] {
         assert!(files.contains_key(log), "{:?}", files.keys());
