@@ -253,8 +253,8 @@ pub const SYNC_WARNING: Duration = Duration::from_secs(1);
 /// Apache's default for `jute.maxbuffer`.
 pub const FRAME_BYTES_MAX: usize = 0xf_ffff;
 
-/// The default of [`ShardOptions::watch_visits_max`]. Visiting this many watches takes about 4 ms.
-pub const WATCH_VISITS_MAX: usize = 256 << 10;
+/// The default of [`ShardOptions::watch_visits_max`]. Visiting this many watches takes about 2 ms.
+pub const WATCH_VISITS_MAX: usize = 128 << 10;
 
 /// Server-wide limit on the bytes of requests that wait for the disk. On a machine with little memory,
 /// `WAITING_MEMORY_PART` sets a lower limit.
@@ -306,7 +306,7 @@ pub struct ShardOptions {
     /// the share and the limit are exceeded, the shard closes its connection with the largest backlog.
     pub held_bytes_max: usize,
     /// How many watches a shard may visit without serving its other clients. If a batch triggers more, the shard fires
-    /// them in slices of this size. Must be at least 1.
+    /// the rest in slices. Must be at least 1.
     pub watch_visits_max: usize,
     /// Seed of the watch table's hash.
     pub hash_seed: u64,

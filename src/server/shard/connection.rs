@@ -362,8 +362,8 @@ impl Connection {
         is_new.then_some(ShardItem::Heard { connection: self.id, session: self.session, at: self.heard })
     }
 
-    /// The requests that are not answered yet, in arrival order. The first one is a write, because other requests are
-    /// only queued when they have to wait for a write.
+    /// The requests that are not answered yet, in arrival order. The first one is normally a write, because other
+    /// requests are only queued when they have to wait for a write. It can be a read while `is_postponed` is set.
     pub(super) fn queue(&self) -> &VecDeque<Queued> {
         &self.queue
     }

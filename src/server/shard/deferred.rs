@@ -150,6 +150,11 @@ pub(super) struct Deferred {
 }
 
 impl Deferred {
+    /// Whether the shared blocks hold more than one slice of output.
+    pub(super) const fn is_long(&self) -> bool {
+        self.pinned > SLICE_BYTES
+    }
+
     /// Appends the selected `events` of `block` to a connection's output, without copying them. `deferred` is sent
     /// before `out`, so any bytes in `out` are first moved into `deferred` to keep the order. Returns the additional
     /// memory in bytes.

@@ -64,6 +64,11 @@ impl FanOut<'_> {
     pub(super) fn new(allowance: Allowance) -> Self {
         Self { allowance, hearers: Hearers::default(), hearing: Vec::new(), pending: None }
     }
+
+    /// Fires all further changes in bursts, instead of first copying events to each watcher.
+    pub(super) fn use_bursts(&mut self) {
+        self.pending.get_or_insert_default();
+    }
 }
 
 /// Tree changes whose watches have not fired yet.

@@ -1,8 +1,9 @@
 //! A shard: one executor that serves its share of the clients, from its own version of the tree and its own table of watches.
 //!
-//! Three kinds of task share the [`Shard`]: one reader per connection ([`serve`]), the inbox task that receives the
+//! Three kinds of task do most of the work: one reader per connection ([`serve`]), the inbox task that receives the
 //! replica's batches ([`publish`]), and a ticker. No task holds a borrow of the state across an await. So "read and set
-//! a watch" and "fire the events, then respond" are atomic without a lock.
+//! a watch" and "fire the events, then respond" are atomic without a lock. Only a batch that triggers very many watches
+//! is split, and the connections that it affects wait meanwhile ([`postponed`]).
 //!
 //! Output is batched per turn. The writes of all connections go to the replica in one message, and each connection's
 //! responses are sent with one system call.
@@ -14,6 +15,7 @@
 
 mod ahead;
 mod askers;
+mod changed_paths;
 mod connection;
 mod deferred;
 mod derived;
@@ -53,7 +55,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use crate::admin::Word;
 use crate::admin::figures::Counter;
@@ -104,6 +106,10 @@ const INBOX_TAKE_MAX: usize = 256;
 /// Reading from clients pauses when the next batch for the replica holds more than this many bytes of writes. It
 /// resumes when the batch is sent.
 const OUTGOING_PAUSE_BYTES: usize = 16 << 20;
+
+/// How many connections may copy a slice of [shared events](deferred) between two polls for I/O. A write needs several
+/// such polls, so it would otherwise wait several times for a slice of every watcher.
+const COPIERS_MAX: usize = 16;
 
 /// A message to a shard.
 pub(super) enum ToShardInbox {
@@ -208,6 +214,8 @@ pub(super) struct Shard {
     inbox: RefCell<Inbox>,
     /// TLS handshakes in progress.
     handshakes: Rc<Handshakes>,
+    /// Has [`COPIERS_MAX`] permits. A writer task holds one while it yields between two slices of shared events.
+    copiers: Semaphore,
 }
 
 struct Inbox {
@@ -231,7 +239,8 @@ struct State {
     watches: WatchTable,
     /// Changes that `version` contains, but whose watches have not all fired.
     postponed: Option<Box<Postponed>>,
-    /// Whether the task that fires the postponed changes exists.
+    /// Whether the task that fires the postponed changes is running. It outlives `postponed` by one yield, during which
+    /// nothing is postponed.
     has_slice_task: bool,
     connections: Slots<Connection>,
     /// The next batch for the replica.
@@ -282,6 +291,7 @@ pub(super) async fn run(
         to_replica,
         inbox: RefCell::new(Inbox { receiver, messages: Vec::with_capacity(INBOX_TAKE_MAX), main: None }),
         handshakes: Rc::default(),
+        copiers: Semaphore::new(COPIERS_MAX),
     });
     let (ticking, sending) = (shard.clone(), shard.clone());
     spawn_local(async move { ticking.tick().await });
@@ -685,6 +695,7 @@ impl State {
         (self.lease, self.is_silent) = (Self::first_lease(standing), false);
         self.since = clock::now();
         self.version = version;
+        // This drops the responses of held connections, which are closed below.
         self.postponed = None;
         for (_, connection) in self.connections.iter_mut() {
             if connection.stage != Stage::Word {

@@ -10,6 +10,7 @@
 //! - It watches a changed path. It must get the event before any response that shows the change.
 //! - Its next request sets a watch on a changed path. The earlier change must not trigger that watch.
 //! - It waits for the response to a large `multi`. Delaying that response slows down the client that causes the work.
+//! - Its next request is `setWatches`, or it has too many watches to check them all ([`LOOKUPS_MAX`]).
 //!
 //! An affected connection is *held*: the shard executes none of its requests until no postponed change is left. The
 //! slices deliver its responses and run its queued reads, in the same order as without postponing.
@@ -17,57 +18,59 @@
 //! Postponing hides a burst of work, but it cannot hide a lasting overload. Two rules limit the memory of postponed
 //! batches and the wait of held connections:
 //!
-//! - After [`ADDED_CHANGES_MAX`] further changes, a new batch must first fire as many old changes as it adds.
-//! - The shard does not start to postpone again until the connections that it held have had a turn.
+//! - Once later batches have added a certain amount, the shard fires one postponed change for each new one. The backlog
+//!   then stops growing ([`Shard::slow_down`]).
+//! - After the last slice, the shard postpones nothing for one yield, so that the released connections can run.
 
-use std::collections::{BTreeSet, HashSet, VecDeque};
+use std::collections::{HashSet, VecDeque};
 use std::mem;
-use std::ops::Bound;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::changed_paths::ChangedPaths;
 use super::connection::{Connection, Queued, Stage};
 use super::fan_out::{Allowance, FanOut};
 use super::multis::SMALL_BYTES;
 use super::publish::Progress;
 use super::{Shard, State};
 use crate::pipeline::read::{self, NewWatches};
-use crate::replica::batch::{Published, Reply, ReplyKind};
+use crate::replica::batch::{Published, Reply, ReplyKind, Segment};
 use crate::replica::message::ConnectionId;
 use crate::rt::clock;
 use crate::rt::executor::{spawn_local, yield_now};
 use crate::time::Instant;
-use crate::tree::{Change, SharedStr};
-use crate::watch::WatchTable;
+use crate::tree::Change;
+use crate::watch::{Events, WatchTable};
 use crate::wire::header::RequestHeader;
 use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
 
-/// How many changes later batches may add to the postponed ones before those batches are slowed down.
-const ADDED_CHANGES_MAX: usize = 64 << 10;
+/// For the size of the backlog, a change counts once more for each of this many bytes of its data. The data stays in
+/// memory until the change has fired.
+const CHANGE_BYTES: usize = 1024;
 
 /// The maximum number of changes in one slice. Even a change without watchers takes some time.
 const SLICE_CHANGES: usize = 16 << 10;
 
-/// The number of lookups, per slice and per new batch, for finding out whether connections watch a changed path. Each
-/// watch needs one lookup, and this many take about 5 ms. A connection that cannot be checked counts as affected.
+/// How many watches the shard may compare with the changed paths after each slice or new batch. This takes about 2 ms.
+/// After that, a connection with more than [`FREE_LOOKUPS`] watches counts as affected.
 const LOOKUPS_MAX: usize = 16 << 10;
 
-/// Each connection gets this many lookups in addition to [`LOOKUPS_MAX`]. A client with few watches is therefore checked
-/// even if clients with many watches have used up the shared lookups.
+/// This many watches of each connection do not count towards [`LOOKUPS_MAX`]. So a client with few watches is always
+/// checked.
 const FREE_LOOKUPS: u32 = 64;
 
 /// The postponed work of a shard. It exists only while such work is left.
-#[derive(Default)]
 pub(super) struct Postponed {
     segments: VecDeque<Unfinished>,
+    /// The paths of all postponed changes, including those that a slice has already fired.
     changed: ChangedPaths,
     /// Connections that watch none of the `changed` paths.
     unaffected: HashSet<ConnectionId>,
     held: Vec<ConnectionId>,
     /// See [`LOOKUPS_MAX`].
     lookups_left: usize,
-    /// See [`ADDED_CHANGES_MAX`].
+    /// The number of changes that later batches have added. Large changes count several times ([`CHANGE_BYTES`]).
     added_changes: usize,
 }
 
@@ -81,27 +84,13 @@ struct Unfinished {
     progress: Progress,
 }
 
-/// The paths of all postponed changes, including those that a slice has already fired.
-#[derive(Default)]
-struct ChangedPaths(BTreeSet<SharedStr>);
-
-impl ChangedPaths {
-    fn add(&mut self, changes: &[Change]) {
-        self.0.extend(changes.iter().map(|change| change.path.clone()));
-    }
-
-    /// Whether one of the changes may trigger a watch on `path`.
-    fn may_trigger(&self, path: &str, is_recursive: bool) -> bool {
-        let has_descendant = || {
-            let prefix = format!("{}/", path.trim_end_matches('/'));
-            let mut later = self.0.range::<str, _>((Bound::Included(prefix.as_str()), Bound::Unbounded));
-            later.next().is_some_and(|changed| changed.starts_with(&prefix))
-        };
-        self.0.contains(path) || is_recursive && has_descendant()
-    }
-}
-
 impl Postponed {
+    fn new(hash_seed: u64) -> Box<Self> {
+        let (segments, unaffected, held) = Default::default();
+        let changed = ChangedPaths::new(hash_seed);
+        Box::new(Self { segments, changed, unaffected, held, lookups_left: 0, added_changes: 0 })
+    }
+
     /// Whether the connection may execute the request in `frame` now. If not, the connection is held.
     #[cold]
     pub(super) fn admits(&mut self, connection: &mut Connection, watches: &WatchTable, frame: &[u8]) -> bool {
@@ -162,13 +151,15 @@ impl Postponed {
 }
 
 impl Shard {
-    /// Call this before a new batch is published. Returns how much work the batch may do before it is postponed.
+    /// Returns how much work a new batch may do before it is postponed. May first fire older postponed changes: see
+    /// [`Self::slow_down`].
     pub(super) fn allowance_for(self: &Rc<Self>, published: &Published) -> Allowance {
         if self.state.borrow().postponed.is_some() {
             self.slow_down(published);
         }
         let state = self.state.borrow();
-        // If the task outlives the postponed work, the released connections are still waiting for their turn.
+        // If changes are still postponed, the batch joins them and needs no allowance. Otherwise connections were just
+        // released, and must not be held again yet.
         if state.has_slice_task {
             return Allowance::UNLIMITED;
         }
@@ -178,15 +169,18 @@ impl Shard {
         }
     }
 
-    /// Fires as many postponed changes as a new batch has, if later batches have added too many already.
+    /// Counts the changes of a new batch. If later batches have added too many, fires the same number of postponed
+    /// changes. The limit is half of `watch_visits_max`, which is 65,536 changes by default.
     #[cold]
     fn slow_down(self: &Rc<Self>, published: &Published) {
-        let changes = published.segments.iter().map(|segment| segment.changes.len().max(1)).sum();
+        let weight = |change: &Change| 1 + change.data_len as usize / CHANGE_BYTES;
+        let of_segment = |segment: &Segment| segment.changes.iter().map(weight).sum::<usize>().max(1);
+        let changes = published.segments.iter().map(of_segment).sum();
         let added = self.state.borrow_mut().postponed.as_mut().map_or(0, |postponed| {
             postponed.added_changes += changes;
             postponed.added_changes
         });
-        if added > ADDED_CHANGES_MAX {
+        if added > self.options.watch_visits_max / 2 {
             self.fire_slice(Allowance { changes, ..Allowance::UNLIMITED });
         }
     }
@@ -201,13 +195,14 @@ impl Shard {
         mut progress: Progress,
         now: Instant,
     ) {
-        let mut postponed = self.state.borrow_mut().postponed.take().unwrap_or_default();
+        let mut postponed =
+            self.state.borrow_mut().postponed.take().unwrap_or_else(|| Postponed::new(self.options.hash_seed));
         if !mem::replace(&mut self.state.borrow_mut().has_slice_task, true) {
             spawn_local(self.clone().fire_postponed());
         }
         // Add the paths of the whole batch first, so that each connection's watches are checked only once.
-        postponed.changed.add(&published.segments[first].changes[progress.fired..]);
-        published.segments[first + 1..].iter().for_each(|segment| postponed.changed.add(&segment.changes));
+        let changes = published.segments[first..].iter().flat_map(|segment| &segment.changes);
+        changes.skip(progress.fired).for_each(|change| postponed.changed.add(&change.path));
         postponed.unaffected.clear();
         postponed.lookups_left = LOOKUPS_MAX;
         for index in first..published.segments.len() {
@@ -262,9 +257,11 @@ impl Shard {
 
     /// The task that runs the slices until no postponed work is left.
     async fn fire_postponed(self: Rc<Self>) {
+        // Keep the slices short, because another client's write waits for several of them.
+        let visits = self.options.watch_visits_max.div_ceil(2);
         while self.state.borrow().postponed.is_some() {
             yield_now().await;
-            self.fire_slice(Allowance { visits: self.options.watch_visits_max, changes: SLICE_CHANGES });
+            self.fire_slice(Allowance { visits, changes: SLICE_CHANGES });
         }
         // The reader tasks of the released connections run during this yield.
         yield_now().await;
@@ -277,8 +274,11 @@ impl Shard {
         let (now, newest) = (clock::now(), self.state.borrow().version.clone());
         self.hold_answers(now);
         while let Some(Unfinished { published, index, replies, progress }) = postponed.segments.front_mut() {
-            let mut fan_out = FanOut::new(allowance);
-            if !self.take_segment(&published.segments[*index], replies, progress, &mut fan_out, now) {
+            let (segment, mut fan_out) = (&published.segments[*index], FanOut::new(allowance));
+            if segment.changes.len() > Events::BITS as usize {
+                fan_out.use_bursts();
+            }
+            if !self.take_segment(segment, replies, progress, &mut fan_out, now) {
                 break;
             }
             allowance = fan_out.allowance;
@@ -286,7 +286,7 @@ impl Shard {
         }
         {
             let state = &mut *self.state.borrow_mut();
-            // The queued reads of held connections needed the versions of their segments.
+            // `take_segment` switched to older versions for the queued reads. Switch back.
             state.version = newest;
             if postponed.segments.is_empty() {
                 state.release(&postponed.held);
@@ -301,8 +301,9 @@ impl Shard {
 }
 
 impl State {
-    /// Whether `reply` ends a session's connection and must not be postponed. While the lease is expired, such a
-    /// connection must close before the lease is renewed. Otherwise it only waits if it has unanswered requests.
+    /// Whether `reply` closes its connection now, even if the connection is affected. Without a lease it must, because
+    /// a renewed lease would let stale responses through. With a lease, a `Close` does so if no request is unanswered.
+    /// The connection then misses its postponed events, as with any lost connection.
     fn closes_at_once(&mut self, reply: &Reply) -> bool {
         match reply.kind {
             ReplyKind::Close | ReplyKind::Last(_) if self.is_silent => true,
@@ -319,20 +320,5 @@ impl State {
                 connection.resume();
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_recursive_watch_is_affected_by_descendants_but_not_by_siblings_with_the_same_prefix() {
-        let changed = ChangedPaths(["/a-b", "/a/b/c", "/xy"].map(SharedStr::from).into());
-        let affected = |is_recursive| {
-            ["/", "/a", "/a/b", "/a/b/c", "/a/b/c/d", "/x", "/z"].map(|path| changed.may_trigger(path, is_recursive))
-        };
-        assert_eq!(affected(false), [false, false, false, true, false, false, false]);
-        assert_eq!(affected(true), [true, true, true, true, false, false, false]);
     }
 }

@@ -66,8 +66,8 @@ impl Shard {
         state.make_room(&self.options);
     }
 
-    /// Processes a segment from the position `progress`, and delivers `replies`. Returns false if it stopped early
-    /// because the allowance of `fan_out` is used up. In both cases no event is left pending.
+    /// Continues a segment from `progress`: fires its watches, delivers `replies` and runs the queued reads. Returns
+    /// false if the allowance of `fan_out` ran out first. In both cases, `fan_out` holds no events afterwards.
     pub(super) fn take_segment<'c>(
         self: &Rc<Self>,
         segment: &'c Segment,

@@ -234,6 +234,7 @@ mod tests {
             let shard = Rc::new(Shard {
                 number: 0,
                 handshakes: Rc::default(),
+                copiers: tokio::sync::Semaphore::new(1),
                 options: options.into(),
                 shared: shared.into(),
                 state: state.into(),

@@ -310,6 +310,17 @@ impl Shard {
             return;
         }
         let stream = connection.stream.clone();
+        if connection.deferred.as_ref().is_some_and(|deferred| deferred.is_long()) {
+            // Copying even one slice for each of hundreds of watchers would make this turn too long.
+            connection.is_writing = true;
+            connection.book_held();
+            state.shed(&self.options);
+            let shard = self.clone();
+            return spawn_local(async move {
+                shard.wait_to_copy().await;
+                shard.write_on(slot, stream).await;
+            });
+        }
         let unsent = connection.unsent(&self.options.auth, &mut state.stats);
         match stream.try_write(unsent) {
             Ok(len) if len == unsent.len() => {
@@ -402,11 +413,16 @@ impl Shard {
                 return;
             }
             if has_deferred {
-                // Yield to other tasks. Hundreds of connections may each copy megabytes of watch events without ever
-                // blocking on a socket.
-                yield_now().await;
+                self.wait_to_copy().await;
             }
         }
+    }
+
+    /// Waits until a writer task may copy its next slice of shared events. Hundreds of connections may each copy
+    /// megabytes without ever blocking on a socket, so only a few of them continue between two polls for I/O.
+    async fn wait_to_copy(&self) {
+        let _permit = self.copiers.acquire().await;
+        yield_now().await;
     }
 }
 

@@ -170,6 +170,7 @@ fn events_and_responses_are_in_exact_order() {
 fn events_and_responses_are_in_exact_order_while_changes_are_postponed() {
     run(1);
     run(100);
+    run(400);
 }
 
 /// Each slice fires one change, so the `multi` is finished only after tens of thousands of slices.
@@ -206,7 +207,7 @@ fn a_held_watcher_is_served_although_changes_keep_coming() {
     let server = start(folder.path(), 1);
     let [writer, watcher] = [(); 2].map(|()| connect(&server));
     exchange(&watcher, vec![Request::Watch("/0/0".to_owned(), WatchKind::Persistent)]);
-    let deadline = clock::now() + 3 * PATIENCE;
+    let deadline = clock::now() + PATIENCE;
     thread::scope(|scope| {
         let ping = scope.spawn(|| {
             receive(&watcher);

@@ -12,7 +12,6 @@
 //! ```
 
 use std::alloc::Layout;
-use std::borrow::Borrow;
 use std::fmt;
 use std::mem::ManuallyDrop;
 use std::ops::Deref;
@@ -200,12 +199,6 @@ impl Deref for SharedStr {
         // SAFETY: `place` returns the range of the text, which was copied from a `str`. The text is immutable while it
         // has an owner.
         unsafe { std::str::from_utf8_unchecked(NonNull::slice_from_raw_parts(self.0.add(at), len).as_ref()) }
-    }
-}
-
-impl Borrow<str> for SharedStr {
-    fn borrow(&self) -> &str {
-        self
     }
 }
 
