@@ -1,4 +1,5 @@
-//! Four-letter commands: formats a server's status as text. This module does no I/O and reads no clock.
+//! Formats a server's status for operators: four-letter commands, admin commands, health checks and Prometheus metrics.
+//! This module does no I/O and reads no clock.
 //!
 //! [`answer()`] returns the same text as Apache's server. [`needs`] lists the parts of a [`Status`] that the server
 //! must collect first. The server itself performs the side effects of `crst`, `srst` and `stmk`, before or after it

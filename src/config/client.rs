@@ -1,4 +1,4 @@
-//! Limits for client connections and their requests.
+//! The client port, and limits for client connections and their requests.
 
 use super::error::{ConfigError, Location};
 use super::listen::Listen;

@@ -63,7 +63,7 @@ impl Memory {
         let view = core.pipeline().view();
         let data = view.approximate_data_size() + view.node_count() as u64 * ZNODE_BYTES;
         self.log_given = core.room().given();
-        let free = self.free(used_bytes = used, limit_bytes = most, data);
+        let free = self.free(used, most, data);
         let reserve = (most / RESERVE_PART).min(RESERVE_BYTES_MAX);
         let wanted = if self.is_short { reserve + reserve / RESUME_PART } else { reserve };
         let is_short = free < wanted;
@@ -71,10 +71,14 @@ impl Memory {
             if is_short {
                 tracing::error!(
                     target: "storage",
-                    used_bytes = used, limit_bytes = most, "memory is nearly full: writes that add data are refused, reads continue"
+                    used_bytes = used, limit_bytes = most,
+                    "memory is nearly full: writes that add data are refused, reads continue"
                 );
             } else {
-                tracing::warn!(target: "storage", used_bytes = used, limit_bytes = most, "memory is available again: writes are accepted");
+                tracing::warn!(
+                    target: "storage",
+                    used_bytes = used, limit_bytes = most, "memory is available again: writes are accepted"
+                );
             }
             self.is_short = is_short;
             core.pipeline_mut().refuse_growth(is_short);

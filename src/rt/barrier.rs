@@ -49,7 +49,7 @@ pub(super) fn spare_others() -> io::Result<()> {
 /// first argument equals `command`.
 ///
 /// # Errors
-/// Fails if a container or an old kernel forbids seccomp filters, like [`spare_others`].
+/// Fails if a container or an old kernel forbids seccomp filters.
 pub(super) fn answer_for_kernel(call: libc::c_long, command: Option<u32>, errno: i32) -> io::Result<()> {
     let instruction =
         |code: u32, otherwise, value| libc::sock_filter { code: code as u16, jt: 0, jf: otherwise, k: value };

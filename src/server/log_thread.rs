@@ -188,7 +188,7 @@ fn log_report(report: &Report) {
         }
         Report::Purged { files } => tracing::info!(target: "storage", ?files, "purged old snapshots or log segments"),
         Report::Truncated { through } => {
-            tracing::warn!(target: "storage", %through, "truncated the log at the leader's request");
+            tracing::warn!(target: "storage", last_kept = %through, "truncated the log at the leader's request");
         }
         Report::TruncateImpossible { to, error } => {
             tracing::warn!(

@@ -77,8 +77,8 @@ struct Total {
 pub(super) struct Subtrees {
     totals: Vec<Total>,
     unused: Vec<SubtreeId>,
-    /// The subtrees that have changed since their counts were last copied to the view. The view's counts of their
-    /// ancestors may be outdated too. Empty between transactions.
+    /// The subtrees whose descendant counts have changed but are not yet copied to the `View` that readers use. The
+    /// counts of a listed subtree's ancestors may need copying too. Empty between transactions.
     outdated: Vec<SubtreeId>,
 }
 

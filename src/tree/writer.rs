@@ -110,7 +110,7 @@ pub struct Change {
     /// The ACL that must grant READ permission to a watcher before it receives the event. It is the znode's own ACL, or
     /// the parent's ACL for a change of children.
     pub acl: Arc<AclEntry>,
-    /// The watches to trigger.
+    /// Which kinds of watches to trigger: data watches, child watches or both.
     pub tables: Tables,
     /// Bytes of data that a create or setData wrote, or 0 for other operations. Used for metrics.
     pub data_len: u32,

@@ -39,10 +39,9 @@ pub(super) fn take_truncated(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded) 
 }
 
 /// Replaces the in-memory state, and returns the tree version to save as a snapshot. The new state's
-/// `/zookeeper/config` may hold a newer configuration than the active one, and this function overwrites that znode with
-/// the active configuration. The returned version is created before that, so the snapshot keeps the newer
-/// configuration. A server that cannot save its configuration files needs the snapshot to recover the configuration on
-/// restart.
+/// `/zookeeper/config` may hold a newer configuration than the active one. The snapshot must keep the newer one,
+/// because a server that cannot save its configuration files recovers it from there on restart. So this function
+/// creates the version first, and only then overwrites the znode with the active configuration.
 fn replace_state(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded, source: DataSource) -> Version {
     let now = cx.now();
     cx.core.pipeline_mut().install(state.tree, state.sessions, zxid, now);

@@ -1,4 +1,5 @@
-//! The members of the committed configuration and of a proposed one. Both can change at run time.
+//! Tracks which servers this server can connect to, and at which addresses. These are the members of the committed
+//! configuration and of a proposed one. Both can change at run time.
 
 use std::cell::RefCell;
 use std::sync::Arc;

@@ -24,10 +24,9 @@ pub trait SnapshotSource: Send {
     /// Appends whole records to `out` until `out` holds `budget` bytes or no records are left. Returns the number of
     /// records added, which is 0 only at the end of the snapshot.
     fn fill(&mut self, out: &mut Vec<u8>, budget: usize) -> u32;
-    /// Whether this snapshot comes from a leader whose history is unrelated to the local state. The answer decides
-    /// which old files the log core keeps for the operator when a snapshot replaces the local state. The core keeps
-    /// only one set of old files, normally from the earliest replacement. If this returns `true`, it removes that set
-    /// and keeps the files that are being replaced now.
+    /// Whether this snapshot comes from a leader whose history is unrelated to the local state. When a snapshot
+    /// replaces the local state, the log core keeps the replaced files as a backup for the operator. There is only one
+    /// backup, and normally an existing one stays. If this returns `true`, the new backup replaces it.
     fn is_of_another_history(&self) -> bool {
         false
     }

@@ -34,8 +34,9 @@ use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket};
 use crate::wire::session_key::KeyUse;
 
-/// Maximum bytes of packets and uncommitted records that wait for the disk or for UPTODATE. Above it the learner
-/// reconnects. [`Learner::is_full`] applies back-pressure long before that.
+/// Maximum total size of the packets and uncommitted records that the learner buffers while it waits for the disk or
+/// for UPTODATE. If the total exceeds this limit, the learner reconnects. [`Learner::is_full`] applies back-pressure
+/// long before that.
 pub const WAITING_BYTES_MAX: usize = 256 << 20;
 
 /// While a snapshot is being installed, incoming packets are queued. Above this many queued bytes, the learner slows

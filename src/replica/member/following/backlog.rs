@@ -13,9 +13,9 @@ use crate::zab::WAITING_BYTES_MAX;
 /// learner with a slow disk can therefore still join.
 const HELD_BYTES_MAX: u64 = 128 << 20;
 
-/// The backlog limit while the learner is catching up. `HELD_BYTES_MAX` applies once the learner serves clients and has
-/// emptied its backlog for the first time. This limit is higher, because all records received during a long disk
-/// operation, such as installing a snapshot, enter the backlog at once.
+/// The backlog limit while the learner is catching up. It is higher than `HELD_BYTES_MAX`, because all records received
+/// during a long disk operation, such as installing a snapshot, enter the backlog at once. The learner switches to
+/// `HELD_BYTES_MAX` once it serves clients and has emptied its backlog for the first time.
 const HELD_AT_FIRST_BYTES_MAX: u64 = HELD_BYTES_MAX + WAITING_BYTES_MAX as u64;
 
 /// A learner that is still catching up reads slowly while its backlog exceeds this many bytes. The reason is that
