@@ -1,4 +1,4 @@
-"""Measures what a Prometheus scrape every second and an open console cost. Runs only on request, for about 6 minutes.
+"""Measures what a Prometheus scrape every second and an open console cost. Runs only on request, for about 5 minutes.
 
     tests/py admin.cost                               one server, 60 rounds
     tests/py admin.cost --servers 3 --rounds 20
@@ -7,7 +7,7 @@
 Each round runs `zoo-server bench mix` with and without the observers, in alternating order. It runs once as fast as
 possible, and once at a fixed rate.
 
-On a shared machine, two equal runs differ by 10% or more, which hides an effect of 1%. So the observers send ten times
+On a shared machine, two equal runs differ by 10% or more, which hides an effect of 1%. So the observers send 20 times
 their normal number of requests (`--factor`), and the script divides the measured change by the factor that they reached.
 This assumes that every request has the same cost. With `--factor 1` the script assumes nothing, but its error is large.
 
@@ -134,7 +134,7 @@ def main():
     parser.add_argument("--rounds", type=int, default=60)
     parser.add_argument("--seconds", type=int, default=1, help="the duration of each run")
     parser.add_argument("--rate", type=int, default=20_000, help="requests per second of the fixed load")
-    parser.add_argument("--factor", type=int, default=10, help="requests per second of each observer")
+    parser.add_argument("--factor", type=int, default=20, help="requests per second of each observer")
     parser.add_argument("--at-most", type=float, metavar="PERCENT")
     options = parser.parse_args()
     if options.rounds < 2 or options.factor < 1:
