@@ -420,14 +420,14 @@ def events_that_watchers_may_not_see(arena):
 
 
 def change_watched_znodes(arena, top, watched_by):
-    """One multi changes 5,000 znodes below `top`. Each of 600 clients has a one-shot watch on the znodes that
+    """One multi changes 10,000 znodes below `top`. Each of 300 clients has a one-shot watch on the znodes that
     `watched_by(client_number, paths)` selects."""
     client = arena.client()
-    fill(client, top, 5000)
-    paths = [f"{top}/{number}" for number in range(5000)]
+    fill(client, top, 10_000)
+    paths = [f"{top}/{number}" for number in range(10_000)]
     body = multi_body([(Op.SET_DATA, set_data_body(path, b"", -1)) for path in paths])
     listed = [string(path) for path in paths]
-    selections = [watched_by(number, listed) for number in range(600)]
+    selections = [watched_by(number, listed) for number in range(300)]
     watchers = []
 
     def set_watches():
@@ -448,14 +448,14 @@ def change_watched_znodes(arena, top, watched_by):
 
 @attack(Standalone)
 def many_watches_of_the_same_watchers(arena):
-    """600 clients each watch all 5,000 znodes that one multi changes: three million one-shot watches delay nobody."""
+    """300 clients each watch all 10,000 znodes that one multi changes: three million one-shot watches delay nobody."""
     change_watched_znodes(arena, "/same", lambda number, paths: paths)
 
 
 @attack(Standalone)
 def many_watches_of_different_watchers(arena):
     """One multi fires three million one-shot watches, and neighboring znodes never have the same watchers: nobody waits."""
-    change_watched_znodes(arena, "/varied", lambda number, paths: [path for at, path in enumerate(paths) if at % 600 != number])
+    change_watched_znodes(arena, "/varied", lambda number, paths: [path for at, path in enumerate(paths) if at % 300 != number])
 
 
 # --- multis and paths ----------------------------------------------------------------------------------
