@@ -291,9 +291,10 @@ fn read(
     if options.ensemble.is_none() {
         return Ok((found, None));
     }
-    let epochs = epochs_of(apache, found.tree.view().zxid()).map_err(|error| apache_failed(&error, config))?;
-    let in_doubt = !found.doubts.is_empty() || found.dropped > 0;
-    Ok((found, Some(Epochs { in_doubt, ..epochs })))
+    let last = found.tree.view().zxid();
+    let epochs = epochs_of(apache, last).map_err(|error| apache_failed(&error, config))?;
+    let is_complete = found.doubts.is_empty() && found.dropped == 0;
+    Ok((found, Some(if is_complete { epochs } else { epochs.after_loss(last) })))
 }
 
 fn found_text(found: &Found, epochs: Option<&Epochs>) -> String {

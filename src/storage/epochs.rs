@@ -6,8 +6,11 @@
 //! complete when both files are durable.
 //!
 //! A crash between the two writes leaves one old and one new copy. Either value is safe, because the save was not
-//! reported as complete. The greater value is used, because epochs only grow. A corrupted or missing copy is repaired
-//! from the other. If files exist but none is valid, reading fails.
+//! reported as complete. The greater value is used, because epochs normally only grow. A corrupted or missing copy is
+//! repaired from the other. If files exist but none is valid, reading fails.
+//!
+//! The current epoch decreases when recovery finds that records are lost ([`Epochs::after_loss`]). The log is repaired
+//! only after both copies are saved. So after a crash between the two writes, recovery finds the same loss again.
 //!
 //! ```text
 //! epochs.1, epochs.2: offset size
@@ -106,6 +109,15 @@ impl Epochs {
             in_doubt: change.in_doubt.unwrap_or(self.in_doubt),
             history: change.history.unwrap_or(self.history),
         }
+    }
+
+    /// Returns the epochs of a member that may have lost the records after `last`, its last remaining zxid.
+    ///
+    /// The history is marked as in doubt, and `current` falls back to the epoch of `last`. A later `current` would claim
+    /// that the member has all records of the earlier epochs. With that claim, the member would win an election against
+    /// a server with a longer log (seed 166211 of the simulator). `accepted` stays, because the promise still binds.
+    pub fn after_loss(self, last: Zxid) -> Self {
+        Self { current: self.current.min(last.epoch()), in_doubt: true, ..self }
     }
 }
 

@@ -17,8 +17,17 @@ pub struct UnrepairedLog {
     /// The repairs that the log segments and the marker file still need.
     pub repairs: LogRepairs,
     pub(super) snapshots: SnapshotRepairs,
-    /// Epochs that must be saved, because the files are missing, corrupted or out of date.
-    pub(super) unsaved_epochs: Option<Epochs>,
+    pub(super) epochs: Option<EpochRepair>,
+}
+
+/// Epochs that must be saved before the first write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum EpochRepair {
+    /// The epoch files are missing, corrupted or out of date. The next start would derive the same epochs again.
+    Rewrite(Epochs),
+    /// The member has lost records. The save must succeed before the log is repaired, because the repair removes the
+    /// evidence of the loss.
+    RecordLoss(Epochs),
 }
 
 /// The snapshot files that must be renamed or removed.
@@ -39,7 +48,7 @@ impl UnrepairedLog {
     /// opened.
     pub(super) fn reread(disk: &mut dyn Disk, from: Zxid) -> Result<Self, StorageError> {
         let (tail, repairs) = LogIndex::read(disk)?.replay(from)?.skip_to_end(disk)?;
-        Ok(Self { tail, repairs, snapshots: SnapshotRepairs::default(), unsaved_epochs: None })
+        Ok(Self { tail, repairs, snapshots: SnapshotRepairs::default(), epochs: None })
     }
 
     pub(super) fn is_obsolete(&self, name: &str) -> bool {

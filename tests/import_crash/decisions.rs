@@ -149,7 +149,8 @@ fn a_member_without_data_keeps_its_accepted_epoch() {
 fn a_member_stops_before_a_missing_or_corrupted_record() {
     for apache in [damaged(|log, record| _ = log.drain(record)), flipped_bit()] {
         let state = Site::member("data").put(&apache.with_epochs(2, 2)).start();
-        assert_eq!(state, Apache::through(5).state.with_epochs(2, 2, true));
+        // The remaining records are of epoch 0, so the member no longer claims to have the history of epoch 2.
+        assert_eq!(state, Apache::through(5).state.with_epochs(2, 0, true));
     }
 }
 

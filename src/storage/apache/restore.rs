@@ -149,7 +149,7 @@ pub fn install(
     if log.tail.log_id != Some(plan.log_id) {
         let source = ImageSource::new(tree.create_version(), sessions.into_iter().collect()).over_another_history(true);
         drop(tree);
-        let log = UnrepairedLog { unsaved_epochs: None, ..log };
+        let log = UnrepairedLog { epochs: None, ..log };
         match install_state(disk, source, &log, options, [log_id, plan.log_id], &mut || {})? {
             Err(StorageError::Disk(error @ DiskError::Full { .. })) => return Ok(Outcome::NoRoom(error)),
             installed => installed?,

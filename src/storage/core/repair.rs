@@ -15,7 +15,7 @@ use crate::storage::log::marker::{MARKER_LEN, MARKER_NAME};
 use crate::storage::snapshot::format::{
     damaged_name, installed_name, installed_zxid, is_damaged, is_temporary, snapshot_name, snapshot_zxid,
 };
-use crate::storage::unrepaired::UnrepairedLog;
+use crate::storage::unrepaired::{EpochRepair, UnrepairedLog};
 
 /// The contents of a directory after its repair.
 pub(super) struct RepairedLog {
@@ -35,12 +35,10 @@ pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog, options: &Options
     // Recovery may have relied on files whose names are not durable yet. Sync the directory before removing the older
     // files that they replace.
     disk.sync_directory()?;
+    if let Some(EpochRepair::RecordLoss(epochs)) = log.epochs {
+        epochs::save(disk, epochs.into())?;
+    }
     if log.repairs.behind_snapshot.is_some() {
-        if let Some(epochs) = log.unsaved_epochs {
-            // First save the `in_doubt` flag, which records that writes may be lost. After the repair, a restart could
-            // no longer detect the loss.
-            epochs::save(disk, epochs.into())?;
-        }
         let log = begin_after_snapshot(disk, log, options)?;
         return repair(disk, &log, options);
     }
@@ -51,7 +49,7 @@ pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog, options: &Options
         disk.rename(&installed_name(zxid), &snapshot_name(zxid))?;
         repaired.snapshots.push(zxid);
     }
-    if let Some(epochs) = log.unsaved_epochs {
+    if let Some(EpochRepair::Rewrite(epochs)) = log.epochs {
         match epochs::save(disk, epochs.into()) {
             Ok(()) => {}
             // The disk is too full to save the epochs, but the log may still accept transactions. Sync the existing
@@ -131,5 +129,5 @@ fn begin_after_snapshot(
     disk.sync_directory()?;
     let UnrepairedLog { tail, mut repairs, .. } = UnrepairedLog::reread(disk, zxid)?;
     repairs.obsolete.extend_from_slice(&old.repairs.obsolete);
-    Ok(UnrepairedLog { tail, repairs, snapshots: old.snapshots.clone(), unsaved_epochs: old.unsaved_epochs })
+    Ok(UnrepairedLog { tail, repairs, snapshots: old.snapshots.clone(), epochs: None })
 }

@@ -8,7 +8,7 @@
 //! log, so the server continues from it. A snapshot without any log is handled in the same way.
 //!
 //! If the log is too old or missing, the writes that the server acknowledged after the snapshot are lost. So an
-//! ensemble member marks its history as in doubt ([`Epochs::in_doubt`]), and elections ignore its vote. The vote counts
+//! ensemble member marks its history as in doubt ([`Epochs::after_loss`]), and elections ignore its vote. The vote counts
 //! again once the member has received a leader's history. It also counts again once all other voters have reported
 //! their histories to the member. This second rule lets an ensemble elect a leader after all its members were restored
 //! from backups.
@@ -38,10 +38,11 @@ use super::disk::Disk;
 use super::epochs::{self, Epochs};
 use super::error::StorageError;
 use super::log::{LogIndex, Position};
+use super::placement::is_log_file;
 use super::snapshot::SnapshotReader;
 use super::snapshot::format::{installed_name, installed_zxid, snapshot_name, snapshot_zxid};
-use super::unrepaired::{SnapshotRepairs, UnrepairedLog};
-use crate::ids::{SessionId, Zxid};
+use super::unrepaired::{EpochRepair, SnapshotRepairs, UnrepairedLog};
+use crate::ids::{Epoch, SessionId, Zxid};
 use crate::tree::Tree;
 
 /// The result of recovery.
@@ -97,20 +98,16 @@ pub fn recover(
         // snapshot's error.
         return Err(passed_over.swap_remove(0));
     }
-    let mut has_lost_log = false;
+    let mut has_lost_records = repairs.behind_snapshot.is_some();
     if let (None, Some(log_id)) = (tail.log_id, start.log_id) {
         // There is a snapshot but no log, for example after a restore. Start a new log with the snapshot's log id.
         tail.log_id = Some(log_id);
         tail.end = Position::start(log_id, start.zxid);
-        has_lost_log = true;
+        has_lost_records = true;
     }
     let history = read_history(disk, &index, &tail, options)?;
-    let (epochs, unsaved_epochs) = if options.is_member {
-        let mut found = epochs::read(disk, tail.end.zxid)?;
-        if repairs.behind_snapshot.is_some() || has_lost_log {
-            (found.epochs.in_doubt, found.is_unsaved) = (true, true);
-        }
-        (found.epochs, found.is_unsaved.then_some(found.epochs))
+    let (epochs, epoch_repair) = if options.is_member {
+        member_epochs(disk, tail.end.zxid, has_lost_records)?
     } else {
         (Epochs { accepted: tail.end.zxid.epoch(), current: tail.end.zxid.epoch(), ..Epochs::default() }, None)
     };
@@ -119,7 +116,7 @@ pub fn recover(
     Ok(Recovered {
         tree,
         sessions,
-        log: UnrepairedLog { tail, repairs, snapshots, unsaved_epochs },
+        log: UnrepairedLog { tail, repairs, snapshots, epochs: epoch_repair },
         snapshot,
         snapshot_len,
         passed_over,
@@ -128,6 +125,24 @@ pub fn recover(
         epochs,
         history,
     })
+}
+
+/// Reads the epochs of an ensemble member whose data ends at `last`, and decides whether they must be saved again.
+/// `has_lost_records` is true if a snapshot shows that the log is too old or missing.
+fn member_epochs(
+    disk: &mut dyn Disk,
+    last: Zxid,
+    has_lost_records: bool,
+) -> Result<(Epochs, Option<EpochRepair>), StorageError> {
+    let found = epochs::read(disk, last)?;
+    // Before the first snapshot, only the epochs show that the log is missing. A server creates its first segment file
+    // right after it starts, long before it joins a leader.
+    let has_log_file = disk.list()?.iter().any(|entry| is_log_file(&entry.name));
+    if has_lost_records || !has_log_file && found.epochs.current > Epoch(0) {
+        let epochs = found.epochs.after_loss(last);
+        return Ok((epochs, Some(EpochRepair::RecordLoss(epochs))));
+    }
+    Ok((found.epochs, found.is_unsaved.then_some(EpochRepair::Rewrite(found.epochs))))
 }
 
 /// Loads one snapshot without the log. Returns the tree, and the sessions with their timeouts in ms.

@@ -1,6 +1,7 @@
 //! Tests recovery when the log directory is an older copy than the snapshot directory, or the reverse.
 
 use super::*;
+use crate::ids::HistoryId;
 use crate::storage::core::{self, Command, LogCore};
 use crate::storage::is_beside_snapshots;
 use crate::storage::log::{segment_name, segment_sequence};
@@ -101,33 +102,63 @@ fn survives_a_power_cut_while_the_new_log_is_created() {
     }
 }
 
-/// If the log ends before the snapshot, the server may have lost acknowledged writes. So no election may count its
-/// vote, even if the power fails at any point during the repair.
+fn member() -> Options {
+    Options { is_member: true, ..Options::default() }
+}
+
+/// The epochs of a member that has joined a leader after its last record, which is of epoch 0.
+const JOINED: Epochs = Epochs { accepted: Epoch(3), current: Epoch(2), in_doubt: false, history: HistoryId::UNKNOWN };
+
+fn after_joining(mut disk: SimDisk) -> SimDisk {
+    epochs::save(&mut disk, JOINED.into()).expect("disk space");
+    disk
+}
+
+/// A member that has lost the end of its log may have lost acknowledged writes. So no election may count its vote, and
+/// it must not claim the history of its newest epoch. Both hold even if the power fails at any point during the repair.
 #[test]
-fn a_member_whose_log_ends_before_its_snapshot_is_in_doubt() {
+fn a_member_that_has_lost_records_is_in_doubt_and_falls_back_to_the_epoch_of_its_data() {
     let states = history();
-    let member = Options { is_member: true, ..Options::default() };
-    // Test with an older copy of the log, and with no log.
-    for log in [&states[&120].0, &Files::new()] {
-        stays_in_doubt(&mixed(log, &states[&200].0), &member);
+    // The cases: an older copy of the log, no log, and no log before the first snapshot.
+    for (log, snapshots) in [(&states[&120].0, 200), (&Files::new(), 200), (&Files::new(), 49)] {
+        stays_in_doubt(&after_joining(mixed(log, &states[&snapshots].0)));
     }
 }
 
-fn stays_in_doubt(old: &SimDisk, member: &Options) {
+fn stays_in_doubt(old: &SimDisk) {
+    let expected = Epochs { current: Epoch(0), in_doubt: true, ..JOINED };
     for operations in 0.. {
         let mut disk = old.restart();
-        let found = recover(&mut disk.clone(), member, &mut |_| {}).expect("recovery succeeds");
-        assert!(found.epochs.in_doubt);
+        let found = recover(&mut disk.clone(), &member(), &mut |_| {}).expect("recovery succeeds");
+        assert_eq!(found.epochs, expected);
         disk.cut_power_after(disk.operations() + operations);
-        let opened = LogCore::open(&mut disk, how(), &found.log, 77);
+        let mut opened = LogCore::open(&mut disk, how(), &found.log, 77);
+        if let Ok(core) = &mut opened {
+            disk.cut_power_after(u64::MAX);
+            settle(core, &mut disk);
+        }
         for seed in 0..8 {
-            let again = recover(&mut disk.crash_image(seed), member, &mut |_| {}).expect("recovery succeeds again");
-            assert!(again.epochs.in_doubt, "power off after {operations} operations, image {seed}");
+            let again = recover(&mut disk.crash_image(seed), &member(), &mut |_| {}).expect("recovery succeeds again");
+            assert_eq!(again.epochs, expected, "power off after {operations} operations, image {seed}");
         }
         if opened.is_ok() {
             return;
         }
     }
+}
+
+#[test]
+fn a_member_with_its_whole_log_keeps_its_epochs() {
+    let states = history();
+    for moment in [1, 49, 200] {
+        let mut disk = after_joining(SimDisk::with_files(states[&moment].0.clone()));
+        assert_eq!(recover(&mut disk, &member(), &mut |_| {}).expect("recovery succeeds").epochs, JOINED);
+    }
+    // In an ensemble that has had no writes yet, the log has a segment file but no record.
+    let mut disk = SimDisk::new(1);
+    let empty = recover(&mut disk.clone(), &member(), &mut |_| {}).expect("empty");
+    settle(&mut LogCore::open(&mut disk, how(), &empty.log, 9).expect("no fault"), &mut disk);
+    assert_eq!(recover(&mut after_joining(disk), &member(), &mut |_| {}).expect("recovery succeeds").epochs, JOINED);
 }
 
 #[test]
