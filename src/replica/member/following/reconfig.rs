@@ -17,9 +17,9 @@ pub(super) struct Reconfiguration {
     requested_by: Option<SessionId>,
     /// Whether the open batch holds the response to a `reconfig` request. `requested_by` names the requesting session.
     is_answer_open: bool,
-    /// Whether this server is waiting for confirmation that a quorum has saved the new configuration. Set only if a
-    /// local client requested the reconfiguration.
-    awaits_quorum: bool,
+    /// The number of reconfigurations by local clients for which the leader has not yet confirmed that a quorum has
+    /// saved them. A second one can commit before the first is confirmed (seed 195039 of the simulator).
+    unconfirmed: u32,
     leaves: Option<StepDown>,
 }
 
@@ -33,7 +33,7 @@ impl Reconfiguration {
     /// Call this when the open batch is closed. Returns whether the batch must be held back, because it contains the
     /// response to a `reconfig` request whose configuration is not yet saved.
     pub(super) fn take_open_answer(&mut self, configurations: &Configurations) -> bool {
-        std::mem::take(&mut self.is_answer_open) && (configurations.is_saving() || self.awaits_quorum)
+        std::mem::take(&mut self.is_answer_open) && (configurations.is_saving() || self.unconfirmed > 0)
     }
 
     /// Call this when a configuration is activated. If a client of this server requested the configuration and the
@@ -47,14 +47,14 @@ impl Reconfiguration {
     /// could not give that proof.
     pub(super) fn begin_quorum_wait(&mut self, leader_stays: bool) -> Option<SessionId> {
         let session = self.requested_by.take().filter(|_| leader_stays);
-        self.awaits_quorum |= session.is_some();
+        self.unconfirmed += u32::from(session.is_some());
         session
     }
 
-    /// Call this when the leader has answered this server's own `sync`, which confirms that a quorum has saved the
-    /// configuration.
+    /// Call this when the leader has answered the oldest of this server's own `sync` requests. The answer confirms that
+    /// a quorum has saved the configuration for which that request was sent.
     pub(super) fn end_quorum_wait(&mut self, cx: &mut Context<'_>) -> Step {
-        self.awaits_quorum = false;
+        self.unconfirmed -= 1;
         self.finish_if_saved(cx)
     }
 
@@ -72,7 +72,7 @@ impl Reconfiguration {
     /// Does nothing until both this server and a quorum have saved the new configuration. After that, it either answers
     /// the client that requested the reconfiguration, or performs the scheduled step-down.
     pub(super) fn finish_if_saved(&mut self, cx: &mut Context<'_>) -> Step {
-        if cx.configurations.is_saving() || self.awaits_quorum {
+        if cx.configurations.is_saving() || self.unconfirmed > 0 {
             return Ok(());
         }
         self.is_answer_open = false;

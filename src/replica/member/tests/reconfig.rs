@@ -7,6 +7,23 @@ use crate::wire::error_code::ErrorCode;
 use crate::wire::request::ReconfigRequest;
 use crate::wire::txn::{Txn, TxnHeader};
 
+/// Builds a superuser's `reconfig` request. Returns its encoded body and the item that a shard passes to the replica.
+fn reconfig_request(
+    session: SessionId,
+    xid: i32,
+    joining: Option<&str>,
+    leaving: Option<&str>,
+) -> (Vec<u8>, ShardItem) {
+    let mut body = Vec::new();
+    let (joining, leaving) = (joining.map(Into::into), leaving.map(Into::into));
+    ReconfigRequest { joining, leaving, members: None, from_version: -1 }.encode(&mut body);
+    let write = Write {
+        identities: vec![crate::wire::acl::Id::new("super", "")].into(),
+        ..Write::alone(CONNECTION, session, xid, OpCode::RECONFIG, &body)
+    };
+    (body, ShardItem::Write(write))
+}
+
 impl World {
     /// Sends a `reconfig` request to a server. Returns the error code and the configuration in the response.
     pub(super) fn reconfig(
@@ -17,19 +34,8 @@ impl World {
         leaving: Option<&str>,
     ) -> (i32, String) {
         let session = self.open_session(id);
-        let mut body = Vec::new();
-        let request = ReconfigRequest {
-            joining: joining.map(Into::into),
-            leaving: leaving.map(Into::into),
-            members: None,
-            from_version: -1,
-        };
-        request.encode(&mut body);
-        let write = Write {
-            identities: vec![crate::wire::acl::Id::new("super", "")].into(),
-            ..Write::alone(CONNECTION, session, xid, OpCode::RECONFIG, &body)
-        };
-        let replies = self.ask(id, ShardItem::Write(write), body);
+        let (body, item) = reconfig_request(session, xid, joining, leaving);
+        let replies = self.ask(id, item, body);
         let [(ReplyKind::Answer(frame), frames)] = replies.as_slice() else { panic!("no answer: {replies:?}") };
         let mut reader = crate::wire::jute::Reader::new(&frames[frame.clone()][16..]);
         let err = reader.i32().unwrap();
@@ -92,6 +98,32 @@ fn a_reconfig_through_any_server_is_applied_by_all_and_returns_the_configuration
     }
 }
 
+/// Regression test for seed 195039 of the simulator. A follower asks the leader with a `sync` whether a quorum has saved
+/// a configuration. The answer for the first configuration says nothing about the second.
+#[test]
+fn a_follower_answers_a_second_reconfig_only_after_its_own_confirmation() {
+    let mut world = led();
+    let session = world.open_session(1);
+    world.told.clear();
+    for xid in [1, 2] {
+        let (bodies, item) = reconfig_request(session, xid, Some(&format!("server.9=h{xid}:1:2:observer;3")), None);
+        // Server 1 forwards the request before it reads anything else from the leader.
+        world.events.push_front((1, Event::Shard(ShardBatch { bodies, items: vec![item] })));
+        for paused in [3, 1] {
+            world.paused = BTreeSet::from([paused]);
+            world.run(100);
+        }
+    }
+    // Server 1 now receives the second commit and the first confirmation.
+    world.paused = BTreeSet::from([3]);
+    world.run(100);
+    assert!(world.membership(1).to_text().contains("server.9=h2"));
+    assert!(world.answers(1).len() < 2, "the leader has not confirmed the second configuration");
+    world.paused.clear();
+    world.run(200);
+    assert!(!world.answers(1).is_empty());
+}
+
 #[test]
 fn a_removed_leader_hands_over_to_its_designated_successor_and_follows_it() {
     let mut world = led();
@@ -151,15 +183,8 @@ fn a_leader_that_cannot_save_its_proposed_configuration_steps_down() {
     world.unsavable.insert(3);
     let session = world.open_session(1);
     world.create(1, session, 1, "/a");
-    let mut body = Vec::new();
-    let joining = Some("server.9=h:1:2:observer;3".into());
-    ReconfigRequest { joining, leaving: None, members: None, from_version: -1 }.encode(&mut body);
-    let write = Write {
-        identities: vec![crate::wire::acl::Id::new("super", "")].into(),
-        ..Write::alone(CONNECTION, session, 2, OpCode::RECONFIG, &body)
-    };
-    let batch = ShardBatch { bodies: body, items: vec![ShardItem::Write(write)] };
-    world.events.push_back((1, Event::Shard(batch)));
+    let (bodies, item) = reconfig_request(session, 2, Some("server.9=h:1:2:observer;3"), None);
+    world.events.push_back((1, Event::Shard(ShardBatch { bodies, items: vec![item] })));
     world.run(3_000);
     assert_eq!(world.standings(), [Standing::Following, Standing::Leading, Standing::Looking]);
 }
