@@ -128,8 +128,25 @@ impl World {
         is_quorum(self.ledger.configuration())
             && servers.iter().all(|server| {
                 let (committed, next) = self.files(*server);
-                is_quorum(&committed) && next.is_none_or(|next| is_quorum(&next))
+                is_quorum(&committed)
+                    && next.is_none_or(|next| is_quorum(&next) && !self.needs_longer_log(servers, &committed, &next))
             })
+    }
+
+    /// Whether `servers` must wait for another server because a new voter has a longer log than every old voter.
+    ///
+    /// Only an old voter can lead. If it has logged the reconfiguration, that may have been committed. If the servers
+    /// that are absent or ahead also form a quorum of `next`, they may have committed the extra records. The leader then
+    /// must not truncate them (seed 197391). The operating guide lists this limit.
+    fn needs_longer_log(&self, servers: &[usize], committed: &Membership, next: &Membership) -> bool {
+        let last = |server: usize| self.ledger.truths[server].last();
+        let old_voters = servers.iter().filter(|server| committed.is_participant(server_id(**server)));
+        let leaders_last = old_voters.map(|server| last(*server)).max().unwrap_or(Zxid::ZERO);
+        let (followers, others): (Vec<usize>, Vec<usize>) =
+            (0..self.servers.len()).partition(|server| servers.contains(server) && last(*server) <= leaders_last);
+        leaders_last.0 >= next.version
+            && !Ledger::is_quorum(next, followers.into_iter())
+            && Ledger::is_quorum(next, others.into_iter())
     }
 
     /// Whether all these servers have committed or discarded the proposed configuration.

@@ -192,7 +192,10 @@ impl World {
         if !process.links.contains_key(&link) {
             return;
         }
-        let (mut bytes, was_full) = (Vec::new(), process.was_full);
+        // A DIFF starts from the history in memory, which can reach further back than the log (seed 182592). If the
+        // records are gone, the learner reconnects and gets a snapshot.
+        let may_be_gone = process.was_full || after < process.purgeable_through;
+        let mut bytes = Vec::new();
         let read = read_between(&mut process.disk, after, through, |records| {
             records.for_each(|record| put_committed(&mut bytes, record.zxid, record.payload));
             true
@@ -207,7 +210,7 @@ impl World {
             Err(error) => {
                 self.trace(|| format!("server {server} cannot read its log after {after} through {through}: {error}"));
                 self.figures.logs_unread += 1;
-                if !was_full {
+                if !may_be_gone {
                     self.check(Err(format!("the log that a learner needs after {after} is gone: {error}")));
                 }
                 self.close_link(server, link);

@@ -5,15 +5,23 @@
 //! A server that has lost its disk also stays down until no leader can still rely on an answer that it gave before the
 //! loss.
 
+use std::collections::BTreeMap;
+
+use zoo_server::ids::Zxid;
 use zoo_server::storage::is_beside_snapshots;
 use zoo_server::storage::sim_disk::SimDisk;
 use zoo_server::storage::snapshot::format::snapshot_zxid;
 
 use crate::ledger::Ledger;
 use crate::network::{Machine, server_id};
-use crate::plan::{Fault, WIPED_FOR, Wipe};
+use crate::plan::{Fault, Loss, WIPED_FOR, Wipe};
 use crate::server::Crash;
 use crate::world::{Due, Mend, World};
+
+/// The zxid of the newest snapshot on a disk, or zero if there is none.
+pub fn newest_snapshot(device: &SimDisk) -> Zxid {
+    device.files().keys().filter_map(|name| snapshot_zxid(name)).max().unwrap_or(Zxid::ZERO)
+}
 
 impl World {
     /// Injects the next fault.
@@ -179,7 +187,12 @@ impl World {
         self.trace(|| format!("the disk of server {} is lost", wipe.server));
         self.away(wipe.absent, wipe.absent_for);
         self.away(wipe.server, WIPED_FOR);
-        if !self.restore_log(wipe.server) {
+        let keeps_snapshots = match wipe.loss {
+            Loss::Disk => false,
+            Loss::EndOfLog => self.restore_log(wipe.server),
+            Loss::Log => self.remove_log(wipe.server),
+        };
+        if !keeps_snapshots {
             self.wipe(wipe.server);
         }
     }
@@ -199,18 +212,35 @@ impl World {
     /// acknowledged.
     fn restore_log(&mut self, server: usize) -> bool {
         let own = &mut self.servers[server];
-        let Some((last, mut files)) = own.log_copy.take() else { return false };
-        let newest = own.device.files();
-        let Some(zxid) = newest.keys().filter_map(|name| snapshot_zxid(name)).max().filter(|zxid| *zxid > last) else {
+        let Some((last, files)) = own.log_copy.take() else { return false };
+        let zxid = newest_snapshot(&own.device);
+        if zxid <= last {
             return false;
-        };
-        files.extend(newest.into_iter().filter(|(name, _)| is_beside_snapshots(name)));
-        own.device = SimDisk::with_files(files);
-        own.is_in_doubt = true;
-        self.ledger.truths[server].fall_back(zxid);
-        self.figures.restored += 1;
+        }
+        self.replace_log(server, files);
         self.trace(|| format!("the log of server {server} ends with {last}, before its snapshot of {zxid}"));
         true
+    }
+
+    /// Removes the log of a stopped server, unless the server was about to truncate or replace it.
+    fn remove_log(&mut self, server: usize) -> bool {
+        let truth = &self.ledger.truths[server];
+        if truth.truncating.is_some() || truth.installing.is_some() || self.servers[server].is_rotten {
+            return false;
+        }
+        self.replace_log(server, BTreeMap::new());
+        self.trace(|| format!("the log of server {server} is lost"));
+        true
+    }
+
+    /// Replaces a server's log with `files`, which end before its newest snapshot.
+    fn replace_log(&mut self, server: usize, mut files: BTreeMap<String, Vec<u8>>) {
+        let own = &mut self.servers[server];
+        self.ledger.truths[server].fall_back(newest_snapshot(&own.device));
+        files.extend(own.device.files().into_iter().filter(|(name, _)| is_beside_snapshots(name)));
+        own.device = SimDisk::with_files(files);
+        own.is_in_doubt = true;
+        self.figures.restored += 1;
     }
 
     /// Records whether a server has served clients, and whether its history is in doubt (may lack acknowledged writes).

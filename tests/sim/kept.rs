@@ -69,6 +69,11 @@ const LATER: &[u64] = &[
     3065,   // A member exited because its disk was too full for a truncation.
     5428,   // Simulator: the history was shorter than one round trip, so a learner never caught up.
     117860, // Simulator: it wiped one voter while another had a corrupted file, so a quorum lost its data.
+    166211, // A member with an older copy of its log kept its newer currentEpoch, and won against a longer log.
+    177389, // Simulator: like 5428, after a reconfiguration.
+    182592, // Checker: the log was purged before a learner asked for it.
+    195039, // The confirmation of one reconfiguration released the response to the next.
+    197391, // Checker: a new voter had the longest log, and no old voter could safely truncate it.
 ];
 
 pub fn seeds() -> impl Iterator<Item = u64> {

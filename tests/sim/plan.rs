@@ -134,11 +134,34 @@ pub struct Wipe {
     pub server: usize,
     /// The server that is down before the loss.
     pub lagging: usize,
-    /// Only the log is lost. It is restored from a backup that is older than the newest snapshot.
-    pub restores_log: bool,
+    pub loss: Loss,
     /// The server that is down when the wiped server returns, and for how long.
     pub absent: usize,
     pub absent_for: u64,
+}
+
+/// What a server loses in a [`Wipe`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Loss {
+    /// All files.
+    Disk,
+    /// The newest records: the log is restored from a backup that is older than the newest snapshot.
+    EndOfLog,
+    /// The whole log. The epoch files and any snapshots remain.
+    Log,
+}
+
+impl Loss {
+    fn of(seed: u64) -> Self {
+        let mut random = Random::new(seed ^ 0xbac0);
+        if random.one_in(3) {
+            Self::EndOfLog
+        } else if random.one_in(3) && kept::has_rare_faults(seed) {
+            Self::Log
+        } else {
+            Self::Disk
+        }
+    }
 }
 
 /// The replication links of one server build up a backlog in one direction. Packets keep arriving, but ever later.
@@ -289,7 +312,7 @@ impl Plan {
                 at: random.between(1_500_000, 5_000_000),
                 server: first,
                 lagging: (first + 1) % participants,
-                restores_log: !is_early && sabotage.is_none() && Random::new(seed ^ 0xbac0).one_in(3),
+                loss: if is_early || sabotage.is_some() { Loss::Disk } else { Loss::of(seed) },
                 absent: (first + 2) % participants,
                 absent_for: WIPED_FOR + random.below(4_000_000),
             };
@@ -371,7 +394,7 @@ impl Plan {
             sabotage,
             trace: false,
         };
-        if plan.wipe.is_some_and(|wipe| wipe.restores_log) {
+        if plan.wipe.is_some_and(|wipe| wipe.loss == Loss::EndOfLog) {
             // Take snapshots often enough that one is newer than the backup.
             plan.snapshot_txns_max = random.between(5, 30);
         }

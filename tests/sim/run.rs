@@ -152,12 +152,19 @@ fn asks_for_more(world: &World, servers: &[usize]) -> bool {
     !world.is_enough(servers)
 }
 
+/// Speeds up the links. A learner catches up only if the leader's in-memory history holds the writes of one round trip.
+/// A real history has 64 MiB, but a simulated one may have a single record (seeds 5428 and 177389).
+fn let_learners_catch_up(world: &mut World) {
+    world.plan.link_lag = world.plan.link_lag.min(5_000);
+}
+
 /// Checks that the healed servers all commit or all discard a configuration that was proposed when the servers went
 /// down.
 fn must_settle(world: &mut World, servers: &[usize]) {
     if world.violation.is_some() || !world.plan.cuts_reconfigurations || asks_for_more(world, servers) {
         return;
     }
+    let_learners_catch_up(world);
     if !world.run_until(PROGRESS_WITHIN, |world| world.has_settled(servers)) && !asks_for_more(world, servers) {
         let files = servers.iter().map(|server| world.files(*server));
         let versions: Vec<_> =
@@ -189,9 +196,7 @@ fn must_join(world: &mut World) {
     if world.violation.is_some() || world.plan.install_time == 0 {
         return;
     }
-    // Speed up the links: a learner catches up only if the leader's in-memory history holds the writes of one round
-    // trip. A real history has 64 MiB, but a simulated one may have a single record (seed 5428).
-    world.plan.link_lag = world.plan.link_lag.min(5_000);
+    let_learners_catch_up(world);
     if !world.run_until(PROGRESS_WITHIN, |world| world.servers.iter().all(Server::is_serving)) {
         let standings: Vec<_> = world.servers.iter().map(Server::standing).collect();
         world.check(Err(format!("a server does not join while clients write: {standings:?}")));

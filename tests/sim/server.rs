@@ -41,6 +41,7 @@ use crate::addresses::Addresses;
 use crate::apache::RECORD_LEN_MAX;
 use crate::clock::Clock;
 use crate::ensemble;
+use crate::faults::newest_snapshot;
 use crate::files::Configurations;
 use crate::folder::Folder;
 use crate::hangs::{self, Hangs};
@@ -174,6 +175,11 @@ pub struct Process {
     pub is_full: bool,
     /// Whether the disk has ever been full. The process then no longer keeps history for learners.
     pub was_full: bool,
+    /// The zxid after which the log core was last told to keep all records.
+    kept_after: Option<Zxid>,
+    /// The records through this zxid may have been purged before the log core was told to keep them. It is the zxid of
+    /// the snapshot that was the newest at that time.
+    pub purgeable_through: Zxid,
     /// The writes of currentEpoch that the disk has not yet confirmed. The next field, `current`, is the last saved
     /// value.
     saving: VecDeque<Option<Epoch>>,
@@ -343,6 +349,8 @@ impl World {
                     logged_since_snapshot: 0,
                     is_full: false,
                     was_full: false,
+                    kept_after: None,
+                    purgeable_through: Zxid::ZERO,
                     saving: VecDeque::new(),
                     current: None,
                     addresses: loaded.as_ref().map(Addresses::new),
@@ -772,9 +780,19 @@ impl World {
                 // The value is unused, but without this draw the seeds in `kept.rs` would give different runs.
                 self.random.next();
             }
-            Command::Snapshot(_) | Command::Keep(_) | Command::Tick | Command::Close => {}
+            Command::Keep(after) => self.note_kept(server, after),
+            Command::Snapshot(_) | Command::Tick | Command::Close => {}
         }
         self.command(server, command);
+    }
+
+    /// Records that a leader must keep the records after the zxid `after` for its learners.
+    fn note_kept(&mut self, server: usize, after: Option<Zxid>) {
+        let Server { process: Some(process), device, .. } = &mut self.servers[server] else { return };
+        let before = std::mem::replace(&mut process.kept_after, after);
+        if after.unwrap_or(Zxid::MAX) < before.unwrap_or(Zxid::MAX) {
+            process.purgeable_through = newest_snapshot(device);
+        }
     }
 
     /// Checks the state that clients are about to see.

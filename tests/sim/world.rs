@@ -13,7 +13,7 @@ use crate::double::Double;
 use crate::ledger::Ledger;
 use crate::linear::Call;
 use crate::network::{End, Life, Machine, Network, Piece, StreamId};
-use crate::plan::{Plan, Wipe};
+use crate::plan::{Loss, Plan, Wipe};
 use crate::probe;
 use crate::queue::Queue;
 use crate::random::{Random, mix};
@@ -330,7 +330,7 @@ impl World {
         if let Some(wipe) = world.plan.wipe {
             world.at(wipe.at - 1_000_000, Due::Mend(Mend::Away { server: wipe.lagging, long: 1_000_000 }));
             world.at(wipe.at, Due::Mend(Mend::Wipe(wipe)));
-            if wipe.restores_log {
+            if wipe.loss == Loss::EndOfLog {
                 world.at(wipe.at / 2, Due::Mend(Mend::CopyLog { server: wipe.server }));
             }
         }
