@@ -223,8 +223,9 @@ fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option
     if let Some(own) = judged.own {
         let prepare = || {
             if epochs.is_some() {
-                // `--use version-2` can replace `zoo-1` with older data, which may lack acknowledged writes.
-                let in_doubt = judged.apache.rank() < (own.epochs.current, own.zxid);
+                // `--use version-2` can replace `zoo-1` with older data, which may lack acknowledged writes. If
+                // `zoo-1` itself is in doubt, even newer data may lack them.
+                let in_doubt = own.epochs.in_doubt || judged.apache.rank() < (own.epochs.current, own.zxid);
                 write_durably(data_dir, PROMISED, &format!("{} {in_doubt}", own.epochs.accepted.0))?;
             }
             // Remove the `USED` marker, which records that this server has written to `zoo-1`. Otherwise, if the import

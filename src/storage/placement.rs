@@ -8,8 +8,3 @@ use super::epochs::is_epoch_file;
 pub fn is_beside_snapshots(name: &str) -> bool {
     name.starts_with("snapshot.") || name.starts_with(origin::NAME) || is_epoch_file(name)
 }
-
-/// Whether a file is part of the log: a segment, the marker, or a temporary file of either.
-pub(super) fn is_log_file(name: &str) -> bool {
-    name.starts_with("log.")
-}

@@ -132,6 +132,13 @@ fn a_member_that_returns_to_older_data_does_not_vote() {
 }
 
 #[test]
+fn a_member_in_doubt_stays_in_doubt_after_another_import() {
+    let (site, whole) = (Site::member("data"), Apache::through(8).with_epochs(2, 2));
+    assert_eq!(site.put(&flipped_bit().with_epochs(2, 2)).start(), Apache::through(5).state.with_epochs(2, 0, true));
+    assert_eq!(site.put(&whole).start(), whole.state.with_epochs(2, 2, true));
+}
+
+#[test]
 fn a_truncation_by_a_newer_leader_is_taken_over() {
     let (site, truncated) = (Site::member("data"), Apache::through(5).with_epochs(3, 3));
     assert_eq!(site.put(&Apache::through(8).with_epochs(2, 2)).ok("run").put(&truncated).start(), truncated.state);

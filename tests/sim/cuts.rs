@@ -139,11 +139,11 @@ impl World {
     /// that are absent or ahead also form a quorum of `next`, they may have committed the extra records. The leader then
     /// must not truncate them (seed 197391). The operating guide lists this limit.
     fn needs_longer_log(&self, servers: &[usize], committed: &Membership, next: &Membership) -> bool {
-        let last = |server: usize| self.ledger.truths[server].last();
+        let rank = |server: usize| (self.servers[server].current_epoch, self.ledger.truths[server].last());
         let old_voters = servers.iter().filter(|server| committed.is_participant(server_id(**server)));
-        let leaders_last = old_voters.map(|server| last(*server)).max().unwrap_or(Zxid::ZERO);
+        let Some(leader @ (_, leaders_last)) = old_voters.map(|server| rank(*server)).max() else { return false };
         let (followers, others): (Vec<usize>, Vec<usize>) =
-            (0..self.servers.len()).partition(|server| servers.contains(server) && last(*server) <= leaders_last);
+            (0..self.servers.len()).partition(|server| servers.contains(server) && rank(*server) <= leader);
         leaders_last.0 >= next.version
             && !Ledger::is_quorum(next, followers.into_iter())
             && Ledger::is_quorum(next, others.into_iter())

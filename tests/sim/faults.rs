@@ -5,7 +5,7 @@
 //! A server that has lost its disk also stays down until no leader can still rely on an answer that it gave before the
 //! loss.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use zoo_server::ids::Zxid;
 use zoo_server::storage::is_beside_snapshots;
@@ -18,9 +18,14 @@ use crate::plan::{Fault, Loss, WIPED_FOR, Wipe};
 use crate::server::Crash;
 use crate::world::{Due, Mend, World};
 
+/// The zxids of the snapshots on a disk.
+pub fn snapshots(device: &SimDisk) -> BTreeSet<Zxid> {
+    device.files().keys().filter_map(|name| snapshot_zxid(name)).collect()
+}
+
 /// The zxid of the newest snapshot on a disk, or zero if there is none.
-pub fn newest_snapshot(device: &SimDisk) -> Zxid {
-    device.files().keys().filter_map(|name| snapshot_zxid(name)).max().unwrap_or(Zxid::ZERO)
+fn newest_snapshot(device: &SimDisk) -> Zxid {
+    snapshots(device).pop_last().unwrap_or(Zxid::ZERO)
 }
 
 impl World {
@@ -222,7 +227,8 @@ impl World {
         true
     }
 
-    /// Removes the log of a stopped server, unless the server was about to truncate or replace it.
+    /// Removes the log of a stopped server, and returns whether it did. The log stays if a file is corrupted, or if the
+    /// server was about to truncate or replace the log.
     fn remove_log(&mut self, server: usize) -> bool {
         let truth = &self.ledger.truths[server];
         if truth.truncating.is_some() || truth.installing.is_some() || self.servers[server].is_rotten {
@@ -256,7 +262,8 @@ impl World {
     pub fn has_history(&self, server: usize) -> bool {
         let own = &self.servers[server];
         // A server with a corrupted file does not count: its next start may detect the damage and lead to a wipe.
-        own.has_served && !own.is_in_doubt && !own.is_rotten
+        // A server without any transaction does not count either: it restarts as an empty member.
+        own.has_served && !own.is_in_doubt && !own.is_rotten && self.ledger.truths[server].durable > Zxid::ZERO
     }
 
     /// Replaces a server's disk with an empty one.

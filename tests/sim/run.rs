@@ -152,10 +152,16 @@ fn asks_for_more(world: &World, servers: &[usize]) -> bool {
     !world.is_enough(servers)
 }
 
-/// Speeds up the links. A learner catches up only if the leader's in-memory history holds the writes of one round trip.
-/// A real history has 64 MiB, but a simulated one may have a single record (seeds 5428 and 177389).
-fn let_learners_catch_up(world: &mut World) {
-    world.plan.link_lag = world.plan.link_lag.min(5_000);
+/// Runs until `is_done` holds or the time limit passes, and returns whether `is_done` holds.
+///
+/// The links are fast during that time. A learner catches up only if the leader's in-memory history holds the writes of
+/// one round trip. A real history has 64 MiB, but a simulated one may have a single record (seeds 5428 and 177389).
+fn run_with_fast_links(world: &mut World, is_done: impl Fn(&World) -> bool) -> bool {
+    let usual = world.plan.link_lag;
+    world.plan.link_lag = usual.min(5_000);
+    let is_done = world.run_until(PROGRESS_WITHIN, is_done);
+    world.plan.link_lag = usual;
+    is_done
 }
 
 /// Checks that the healed servers all commit or all discard a configuration that was proposed when the servers went
@@ -164,8 +170,7 @@ fn must_settle(world: &mut World, servers: &[usize]) {
     if world.violation.is_some() || !world.plan.cuts_reconfigurations || asks_for_more(world, servers) {
         return;
     }
-    let_learners_catch_up(world);
-    if !world.run_until(PROGRESS_WITHIN, |world| world.has_settled(servers)) && !asks_for_more(world, servers) {
+    if !run_with_fast_links(world, |world| world.has_settled(servers)) && !asks_for_more(world, servers) {
         let files = servers.iter().map(|server| world.files(*server));
         let versions: Vec<_> =
             files.map(|(committed, next)| (committed.version, next.map(|next| next.version))).collect();
@@ -196,8 +201,7 @@ fn must_join(world: &mut World) {
     if world.violation.is_some() || world.plan.install_time == 0 {
         return;
     }
-    let_learners_catch_up(world);
-    if !world.run_until(PROGRESS_WITHIN, |world| world.servers.iter().all(Server::is_serving)) {
+    if !run_with_fast_links(world, |world| world.servers.iter().all(Server::is_serving)) {
         let standings: Vec<_> = world.servers.iter().map(Server::standing).collect();
         world.check(Err(format!("a server does not join while clients write: {standings:?}")));
     }

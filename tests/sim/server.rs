@@ -41,7 +41,7 @@ use crate::addresses::Addresses;
 use crate::apache::RECORD_LEN_MAX;
 use crate::clock::Clock;
 use crate::ensemble;
-use crate::faults::newest_snapshot;
+use crate::faults::snapshots;
 use crate::files::Configurations;
 use crate::folder::Folder;
 use crate::hangs::{self, Hangs};
@@ -52,6 +52,8 @@ use crate::probe;
 use crate::random::Random;
 use crate::shard::Shard;
 use crate::world::{Due, STEPS_AT_ONCE_MAX, World};
+
+const SNAPSHOTS_RETAINED: usize = 3;
 
 /// The replica reserves this much log space for creating and closing sessions. Simulated segments are far smaller, so
 /// the reserve would leave no space for other writes. The simulator therefore adds this amount to the space that it
@@ -88,6 +90,8 @@ pub struct Server {
     /// The server may lack writes that it has acknowledged: its disk is empty, or was empty and the server has not yet
     /// confirmed its history with the ensemble.
     pub is_in_doubt: bool,
+    /// The currentEpoch that the server has last read or saved.
+    pub current_epoch: Epoch,
     /// The server is not started before this time.
     pub back_at: u64,
     /// The backup of the log: its last zxid and its files.
@@ -119,6 +123,7 @@ impl Server {
             is_starting: false,
             has_served: false,
             is_in_doubt: false,
+            current_epoch: Epoch(0),
             back_at: 0,
             log_copy: None,
             is_refusing: false,
@@ -177,8 +182,7 @@ pub struct Process {
     pub was_full: bool,
     /// The zxid after which the log core was last told to keep all records.
     kept_after: Option<Zxid>,
-    /// The records through this zxid may have been purged before the log core was told to keep them. It is the zxid of
-    /// the snapshot that was the newest at that time.
+    /// The records through this zxid may have been purged before the log core was told to keep them.
     pub purgeable_through: Zxid,
     /// The writes of currentEpoch that the disk has not yet confirmed. The next field, `current`, is the last saved
     /// value.
@@ -231,7 +235,7 @@ impl World {
             segment_len: self.plan.segment_len,
             record_len_max: RECORD_LEN_MAX,
             force_sync: true,
-            snapshots_retained: 3,
+            snapshots_retained: SNAPSHOTS_RETAINED,
             short_segments: None,
         }
     }
@@ -456,6 +460,7 @@ impl World {
         let mut ensemble = ensemble::options(&self.plan, server);
         (ensemble.membership, ensemble.last_seen) = self.files(server);
         let mut epochs = recovered.epochs;
+        self.servers[server].current_epoch = epochs.current;
         if self.sabotages(Sabotage::ForgottenOrigin) {
             epochs.history = HistoryId::of_existing_data(0);
         }
@@ -791,7 +796,9 @@ impl World {
         let Server { process: Some(process), device, .. } = &mut self.servers[server] else { return };
         let before = std::mem::replace(&mut process.kept_after, after);
         if after.unwrap_or(Zxid::MAX) < before.unwrap_or(Zxid::MAX) {
-            process.purgeable_through = newest_snapshot(device);
+            // A purge removes only the records that the oldest retained snapshot covers.
+            let retained = snapshots(device).into_iter().rev().take(SNAPSHOTS_RETAINED);
+            process.purgeable_through = retained.min().unwrap_or(Zxid::ZERO);
         }
     }
 
@@ -1000,6 +1007,8 @@ impl World {
                 Report::EpochsSaved => {
                     let current = process.saving.pop_front().flatten();
                     process.current = current.or(process.current);
+                    let own = &mut self.servers[server];
+                    own.current_epoch = current.unwrap_or(own.current_epoch);
                 }
                 Report::EpochsFailed { .. } => {
                     process.saving.pop_front();

@@ -65,8 +65,10 @@ fn zab_options(cx: &Context<'_>, outcome: &Outcome, want_snapshot: bool) -> zab:
     options.reconfig_enabled = cx.is_reconfig_enabled();
     options.strangers = cx.strangers();
     options.force_snapshot_sync = cx.options.force_snapshot_sync;
-    options.history = cx.disk.epochs().history;
-    options.is_newly_restored = options.history.is_restored() && cx.disk.epochs().current == Epoch(0);
+    let epochs = cx.disk.epochs();
+    options.history = epochs.history;
+    // A restore resets currentEpoch. So can the loss of records, but that also marks the history as in doubt.
+    options.is_newly_restored = epochs.history.is_restored() && epochs.current == Epoch(0) && !epochs.in_doubt;
     options.want_snapshot = want_snapshot;
     options.key = cx.core.pipeline().key_use();
     options.record_bytes_max = cx.core.pipeline().record_len_max();

@@ -38,7 +38,6 @@ use super::disk::Disk;
 use super::epochs::{self, Epochs};
 use super::error::StorageError;
 use super::log::{LogIndex, Position};
-use super::placement::is_log_file;
 use super::snapshot::SnapshotReader;
 use super::snapshot::format::{installed_name, installed_zxid, snapshot_name, snapshot_zxid};
 use super::unrepaired::{EpochRepair, SnapshotRepairs, UnrepairedLog};
@@ -135,12 +134,15 @@ fn member_epochs(
     has_lost_records: bool,
 ) -> Result<(Epochs, Option<EpochRepair>), StorageError> {
     let found = epochs::read(disk, last)?;
-    // Before the first snapshot, only the epochs show that the log is missing. A server creates its first segment file
-    // right after it starts, long before it joins a leader.
-    let has_log_file = disk.list()?.iter().any(|entry| is_log_file(&entry.name));
-    if has_lost_records || !has_log_file && found.epochs.current > Epoch(0) {
+    if has_lost_records {
         let epochs = found.epochs.after_loss(last);
         return Ok((epochs, Some(EpochRepair::RecordLoss(epochs))));
+    }
+    // A member with a current epoch but no data may have lost its log before the first snapshot, or failed to finish an
+    // import. Its ensemble may also have had no writes yet. Only the other members know, so it starts as an empty one.
+    if last == Zxid::ZERO && found.epochs.current > Epoch(0) {
+        let epochs = Epochs { current: Epoch(0), ..found.epochs };
+        return Ok((epochs, Some(EpochRepair::Rewrite(epochs))));
     }
     Ok((found.epochs, found.is_unsaved.then_some(EpochRepair::Rewrite(found.epochs))))
 }

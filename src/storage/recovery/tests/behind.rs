@@ -119,9 +119,9 @@ fn after_joining(mut disk: SimDisk) -> SimDisk {
 #[test]
 fn a_member_that_has_lost_records_is_in_doubt_and_falls_back_to_the_epoch_of_its_data() {
     let states = history();
-    // The cases: an older copy of the log, no log, and no log before the first snapshot.
-    for (log, snapshots) in [(&states[&120].0, 200), (&Files::new(), 200), (&Files::new(), 49)] {
-        stays_in_doubt(&after_joining(mixed(log, &states[&snapshots].0)));
+    // Test with an older copy of the log, and with no log.
+    for log in [&states[&120].0, &Files::new()] {
+        stays_in_doubt(&after_joining(mixed(log, &states[&200].0)));
     }
 }
 
@@ -132,11 +132,7 @@ fn stays_in_doubt(old: &SimDisk) {
         let found = recover(&mut disk.clone(), &member(), &mut |_| {}).expect("recovery succeeds");
         assert_eq!(found.epochs, expected);
         disk.cut_power_after(disk.operations() + operations);
-        let mut opened = LogCore::open(&mut disk, how(), &found.log, 77);
-        if let Ok(core) = &mut opened {
-            disk.cut_power_after(u64::MAX);
-            settle(core, &mut disk);
-        }
+        let opened = LogCore::open(&mut disk, how(), &found.log, 77);
         for seed in 0..8 {
             let again = recover(&mut disk.crash_image(seed), &member(), &mut |_| {}).expect("recovery succeeds again");
             assert_eq!(again.epochs, expected, "power off after {operations} operations, image {seed}");
@@ -154,11 +150,17 @@ fn a_member_with_its_whole_log_keeps_its_epochs() {
         let mut disk = after_joining(SimDisk::with_files(states[&moment].0.clone()));
         assert_eq!(recover(&mut disk, &member(), &mut |_| {}).expect("recovery succeeds").epochs, JOINED);
     }
-    // In an ensemble that has had no writes yet, the log has a segment file but no record.
-    let mut disk = SimDisk::new(1);
-    let empty = recover(&mut disk.clone(), &member(), &mut |_| {}).expect("empty");
-    settle(&mut LogCore::open(&mut disk, how(), &empty.log, 9).expect("no fault"), &mut disk);
-    assert_eq!(recover(&mut after_joining(disk), &member(), &mut |_| {}).expect("recovery succeeds").epochs, JOINED);
+}
+
+/// A lost log before the first snapshot leaves only the epoch files. So does an import that fails.
+#[test]
+fn a_member_with_epochs_but_no_data_starts_as_an_empty_member() {
+    let mut disk = after_joining(SimDisk::new(1));
+    let expected = Epochs { current: Epoch(0), ..JOINED };
+    let found = recover(&mut disk, &member(), &mut |_| {}).expect("recovery succeeds");
+    assert_eq!(found.epochs, expected);
+    LogCore::open(&mut disk, how(), &found.log, 9).expect("no fault");
+    assert_eq!(epochs::read(&mut disk, Zxid::ZERO).expect("saved").epochs, expected);
 }
 
 #[test]
