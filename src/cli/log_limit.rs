@@ -249,16 +249,17 @@ mod tests {
         let subscriber = tracing_subscriber::registry().with(Count(count.clone())).with(limit.clone());
         let flood = |lines: u32| {
             for peer in 0..lines {
-                tracing::warn!(target: "client", peer, "rubbish from {}", "somebody");
+                tracing::warn!(target: "client", peer, "malformed request from {}", "a client");
             }
         };
-        let summary = |dropped| Summary { level: Level::WARN, dropped, message: "rubbish from somebody".to_owned() };
+        let summary =
+            |dropped| Summary { level: Level::WARN, dropped, message: "malformed request from a client".to_owned() };
         tracing::subscriber::with_default(subscriber, || {
             flood(1000);
             assert_eq!(logged(), LINES_MAX);
-            tracing::info!(target: "client", "something else");
-            (0..1000).for_each(|_| tracing::debug!(target: "client", "asked for"));
-            (0..1000).for_each(|_| tracing::warn!(target: "server", "from the command line"));
+            tracing::info!(target: "client", "session opened");
+            (0..1000).for_each(|_| tracing::debug!(target: "client", "debug lines are not limited"));
+            (0..1000).for_each(|_| tracing::warn!(target: "server", "server lines are not limited"));
             assert_eq!(logged(), 2001);
             assert_eq!(limit.end_period(), [summary(u64::from(1000 - LINES_MAX))]);
             flood(1000);
@@ -278,9 +279,9 @@ mod tests {
         let line = |peer: &str, server: i64| {
             let peer: Option<SocketAddr> = peer.parse().ok();
             match peer {
-                Some(peer) if server == 0 => tracing::warn!(target: "client", %peer, "closed"),
-                Some(_) => tracing::warn!(target: "client", server, ?peer, "refused"),
-                None => tracing::warn!(target: "client", server, "gone"),
+                Some(peer) if server == 0 => tracing::warn!(target: "client", %peer, "connection closed"),
+                Some(_) => tracing::warn!(target: "client", server, ?peer, "connection refused"),
+                None => tracing::warn!(target: "client", server, "server disconnected"),
             }
             count.swap(0, Ordering::Relaxed)
         };

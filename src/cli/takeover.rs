@@ -58,9 +58,8 @@ pub(super) fn before_start(config: &Config, options: &Options) -> Result<(), Fai
             note_use(config);
             tracing::warn!(
                 target: "import",
-                "both {FOLDER} and Apache's {APACHE_FOLDER} have changed, using {FOLDER} because its history is newer. \
-                 It may lack writes that Apache acknowledged, so this server does not vote until it has synchronized \
-                 with the leader"
+                "both {FOLDER} and Apache's {APACHE_FOLDER} have changed, using the newer {FOLDER}. It may lack writes \
+                 that Apache acknowledged, so this server does not vote until it has synchronized with the leader"
             );
             Ok(())
         }
@@ -81,8 +80,8 @@ fn note_use(config: &Config) {
         tracing::warn!(
             target: "import",
             file = %file.display(), %error,
-            "cannot write marker file that records that {FOLDER} is in use. If {FOLDER} is lost, the next start may \
-             import outdated data from {APACHE_FOLDER}"
+            "cannot write the marker file for data folder {FOLDER}; if that folder is lost, the next start may import \
+             outdated data from Apache's {APACHE_FOLDER}"
         );
     }
 }
@@ -217,7 +216,7 @@ fn apache_failed(error: &StorageError, config: &Config) -> Failure {
 /// Imports Apache's data folder, `version-2`. If this server's own folder, `zoo-1`, already has data, `zoo-1` is
 /// renamed first.
 fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option<Zxid>) -> Result<(), Failure> {
-    tracing::info!(target: "import", zxid = %judged.apache.last(), "importing {APACHE_FOLDER}");
+    tracing::info!(target: "import", zxid = %judged.apache.last(), "importing Apache's data folder {APACHE_FOLDER}");
     let (found, mut epochs) = read(config, options, &judged.apache, cut_at)?;
     let data_dir = &config.storage.data_dir;
     if let Some(own) = judged.own {
@@ -245,7 +244,12 @@ fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option
     for parent in [data_dir, &config.storage.data_log_dir] {
         let (own, apache) = (config::folder(parent), parent.join(APACHE_FOLDER));
         if let Err(error) = restrict_like(&own, &apache) {
-            tracing::warn!(target: "import", folder = %own.display(), %error, "cannot restrict folder permissions");
+            tracing::warn!(
+                target: "import",
+                folder = %own.display(), %error,
+                "cannot restrict folder permissions to match Apache's {APACHE_FOLDER}; other users may be able to read \
+                 the data"
+            );
         }
     }
     takeover::install(options, judged.apache, found, epochs).map_err(|error| failed(error, config))?;
@@ -284,10 +288,18 @@ fn read(
         tracing::warn!(target: "import", count, "deleted ephemerals whose session no longer exists");
     }
     for doubt in &found.doubts {
-        tracing::error!(target: "import", problem = %doubt, "data in {APACHE_FOLDER} may be incomplete");
+        tracing::error!(
+            target: "import",
+            problem = %doubt,
+            "data in {APACHE_FOLDER} may be incomplete; acknowledged writes may be missing from the import"
+        );
     }
     if let (mismatches @ 1.., Some(first)) = found.digest_mismatches {
-        tracing::error!(target: "import", mismatches, %first, "tree digest differs from the digest in Apache's log");
+        tracing::error!(
+            target: "import",
+            mismatches, first_zxid = %first,
+            "tree digest differs from the digest in Apache's log; the imported data may be corrupted"
+        );
     }
     if options.ensemble.is_none() {
         return Ok((found, None));
@@ -459,7 +471,11 @@ fn give_to_owners(config: &Config) {
         let files = entries.flatten().map(|entry| (entry.path(), &folder));
         for (path, like) in std::iter::once((folder.clone(), parent)).chain(files) {
             if let Err(error) = give(&path, like) {
-                tracing::warn!(target: "import", path = %path.display(), %error, "cannot change file owner");
+                tracing::warn!(
+                    target: "import",
+                    path = %path.display(), %error,
+                    "cannot change file owner from root; the server's user may be unable to open the file"
+                );
             }
         }
     }

@@ -190,7 +190,9 @@ impl DynamicFiles {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     tracing::warn!(
                         target: "ensemble",
-                        file = %file.display(), %error, "cannot remove the file of an outdated proposed configuration"
+                        file = %file.display(), %error,
+                        "cannot remove the file of an outdated proposed configuration; delete it, or the next start \
+                         may load it"
                     );
                 }
                 _ => {}
@@ -226,8 +228,8 @@ impl DynamicFiles {
             tracing::warn!(
                 target: "ensemble",
                 %error,
-                "cannot copy the ensemble's configuration to dataDir; zoo.cfg is a symlink, and the configuration will \
-                 be lost if the folder that it points into is replaced"
+                "cannot copy the ensemble's configuration to dataDir; it will be lost if the folder that the zoo.cfg \
+                 symlink points into is replaced"
             );
         }
         let is_beside = self.static_file.as_ref() == Some(&self.in_data_dir);

@@ -117,6 +117,9 @@ pub fn back_up(config: &Config) {
         && let ConfigFiles::Static(file) = &quorum.config_files
         && let Err(error) = dynamic::back_up(file)
     {
-        tracing::warn!(target: "ensemble", %error, "cannot back up zoo.cfg");
+        tracing::warn!(
+            target: "ensemble",
+            %error, "cannot back up zoo.cfg; a reconfiguration may rewrite it without a backup"
+        );
     }
 }

@@ -30,7 +30,10 @@ impl TempDir {
 impl Drop for TempDir {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.0) {
-            tracing::warn!(target: "storage", path = %self.0.display(), %error, "cannot remove a temporary directory");
+            tracing::warn!(
+                target: "storage",
+                path = %self.0.display(), %error, "cannot remove a temporary directory; delete it manually"
+            );
         }
     }
 }

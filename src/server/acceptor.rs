@@ -112,12 +112,13 @@ impl Doorman {
                     Ok(()) => *wanted = None,
                     Err(error) if is_reported => tracing::debug!(
                         target: "client",
-                        %place, error, "still cannot open the new client port, retrying"
+                        new_address = %place, error, "still cannot open the new client port, retrying"
                     ),
                     Err(error) => {
                         tracing::error!(
                             target: "client",
-                            %place, error, "cannot open the new client port, keeping the old one and retrying"
+                            new_address = %place, error,
+                            "cannot open the new client port, keeping the old one and retrying"
                         );
                         is_reported = true;
                     }
@@ -134,9 +135,8 @@ impl Doorman {
         let Some(index) = self.open.iter().position(|open| (open.door == Door::Secure) == is_secure) else {
             tracing::warn!(
                 target: "client",
-                %place,
-                "ignoring a client port from the ensemble's configuration: this server's zoo.cfg does not enable that \
-                 kind of port (plaintext or TLS)"
+                new_address = %place, kind = if is_secure { "TLS" } else { "plaintext" },
+                "ignoring a client port from the ensemble's configuration: zoo.cfg does not enable this kind of port"
             );
             return Ok(());
         };
@@ -235,7 +235,7 @@ async fn run(
         let accepted = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(target: "client", %error, "could not accept a client connection");
+                tracing::warn!(target: "client", %error, "cannot accept a client connection, retrying");
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             }

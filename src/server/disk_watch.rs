@@ -75,7 +75,7 @@ impl HangWatch {
         self.told = Some((since, lasts.max(WARNING_PAUSE) * 2));
         tracing::warn!(
             target: "storage",
-            lasts_ms = lasts.as_millis() as u64,
+            elapsed_ms = lasts.as_millis() as u64,
             "a disk operation has not finished, writes are waiting: the disk hangs or is overloaded"
         );
         self.note_slow(Instant(since)..now)
@@ -128,10 +128,10 @@ impl SlowOperations {
                 write_ms = write.as_millis() as u64,
                 sync_ms = sync.as_millis() as u64,
                 threshold_ms = self.threshold.as_millis() as u64,
-                %through,
-                others_since_the_last_warning = unsaid,
-                "writing and syncing the log took longer than fsync.warningthresholdms, delaying writes; \
-                 check whether other processes use the same disk"
+                last_zxid = %through,
+                suppressed_warnings = unsaid,
+                "writing and syncing the log took longer than fsync.warningthresholdms, delaying writes; check whether \
+                 other processes use the same disk"
             );
         }
         Some(now - (write + sync)..now)
@@ -155,8 +155,9 @@ impl SlowOperations {
                 target: "storage",
                 took_ms = span.end.since(span.start).as_millis() as u64,
                 threshold_ms = self.threshold.as_millis() as u64,
-                others_since_the_last_warning = unsaid,
-                "creating a log segment, saving an epoch or updating the log directory took longer than fsync.warningthresholdms"
+                suppressed_warnings = unsaid,
+                "a log file operation took longer than fsync.warningthresholdms and may have delayed writes (creating \
+                 a segment, saving an epoch or updating the log directory)"
             );
         }
         Some(span)

@@ -154,7 +154,7 @@ fn send_log(folder: PathBuf, after: Zxid, through: Zxid, pieces: &Sender<Piece>)
         Ok(()) => {}
         Err(error) => tracing::warn!(
             target: "ensemble",
-            %error, %after, %through,
+            %error, after_zxid = %after, through_zxid = %through,
             "could not read the log for a learner, closing its connection; it will reconnect"
         ),
     }

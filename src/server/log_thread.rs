@@ -193,13 +193,22 @@ fn log_report(report: &Report) {
         Report::TruncateImpossible { to, error } => {
             tracing::warn!(
                 target: "storage",
-                %to, %error, "cannot truncate the log to this zxid; a snapshot from the leader is needed"
+                to_zxid = %to, %error,
+                "cannot truncate the log to match the leader's, requesting a full snapshot instead"
             );
         }
-        Report::EpochsFailed { error } => tracing::error!(target: "storage", %error, "no disk space to save the epoch"),
+        Report::EpochsFailed { error } => tracing::error!(
+            target: "storage",
+            %error, "no disk space to save the epoch; this server cannot lead or follow until space is freed"
+        ),
         Report::Installed { zxid } => tracing::info!(target: "storage", %zxid, "installed snapshot from leader"),
         Report::InstallFailed { zxid, error } => {
-            tracing::error!(target: "storage", %zxid, %error, "no disk space for the leader's snapshot");
+            tracing::error!(
+                target: "storage",
+                %zxid, %error,
+                "no disk space for the leader's snapshot; this server keeps its old data and cannot follow until space \
+                 is freed"
+            );
         }
         _ => {}
     }

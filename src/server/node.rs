@@ -387,7 +387,10 @@ impl Server {
     /// program.
     pub(super) fn start_hosted(mut options: Options, hosting: Hosting) -> Result<Self, StartError> {
         if let Err(error) = limits::raise_open_files() {
-            tracing::warn!(target: "server", %error, "cannot raise the open file limit");
+            tracing::warn!(
+                target: "server",
+                %error, "cannot raise the open file limit, which caps the number of connections; check ulimit -n"
+            );
         }
         align_lengths(&mut options);
         let mut folder = storage_folder::open(&options)?;

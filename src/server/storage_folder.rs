@@ -125,7 +125,11 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
         tracing::info!(target: "storage", note, "ignored a damaged log marker file during recovery");
     }
     if let (mismatches @ 1.., Some(first)) = recovered.digest_mismatches {
-        tracing::error!(target: "storage", mismatches, %first, "tree digest differs from the digest in the log");
+        tracing::error!(
+            target: "storage",
+            mismatches, first_zxid = %first,
+            "tree digest differs from the digest in the log; the recovered data may be corrupted"
+        );
     }
     tracing::info!(
         target: "storage",

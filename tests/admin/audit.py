@@ -355,7 +355,7 @@ def blocked_output():
         before = server.drain().count("operation=setData")
         set_many(connect(server), "/", 2000)
         assert server.stop()[0] == 0
-        lost = int(re.search(r"audit log is incomplete.* total=(\d+)", server.log())[1]) - dropped
+        lost = int(re.search(r"audit log is incomplete.* total_dropped=(\d+)", server.log())[1]) - dropped
         text = server.drain()
         assert text.count("operation=setData") - before + text.count("serverStop") + lost == 2001, lost
         return note

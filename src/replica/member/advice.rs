@@ -45,9 +45,9 @@ pub(super) fn log_kept_files(folders: &[PathBuf]) {
     tracing::warn!(
         target: "ensemble",
         folder = names(folders), command, data_dir = %data_dir.display(),
-        "replacing this member's data with the leader's snapshot; the old files are kept as *.replaced until two later \
-         snapshots are written or the disk is full. To inspect them, run the command in the `command` field, then \
-         start a standalone server with dataDir set to the `data_dir` field"
+        "replacing this member's data with the leader's snapshot. The old files are kept as *.replaced until two more \
+         snapshots are written or the disk is full. To inspect them, run `command`, then start a standalone server on \
+         `data_dir`"
     );
 }
 

@@ -68,8 +68,9 @@ impl Configurations {
         let is_changed = !before.same_members(membership);
         tracing::info!(
             target: "ensemble",
-            version = format_args!("{:x}", membership.version), is_changed,
-            members = %membership.to_text().replace('\n', " "), "ensemble configuration activated"
+            version = format_args!("{:x}", membership.version), members_changed = is_changed,
+            members = %membership.to_text().replace('\n', " "),
+            "ensemble configuration activated"
         );
         self.announce_and_save(core, election);
         is_changed.then_some(before)

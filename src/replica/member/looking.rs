@@ -100,9 +100,9 @@ impl Looking {
         tracing::warn!(
             target: "ensemble",
             ?missing,
-            "not voting, because this member may have lost acknowledged writes; waiting for the missing voters or a \
-             leader. Start the missing voters. If they are permanently lost, or this member is new, create the file \
-             `initialize` in this member's dataDir and restart it. It then votes with the data that it has"
+            "not voting, because this member may have lost acknowledged writes. Start the missing voters. If they are \
+             permanently lost or this member is new, create the file `initialize` in its dataDir and restart it to \
+             vote with its current data"
         );
     }
 

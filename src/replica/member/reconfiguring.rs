@@ -76,7 +76,7 @@ fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>
     if source == DataSource::Disk && newest.has_moved(cx.options.my_id, &recovered) {
         tracing::warn!(
             target: "ensemble",
-            %members,
+            znode_members = %members,
             "ignoring the configuration in /zookeeper/config, because its server addresses differ from those in \
              zoo.cfg; the data may have been copied from another ensemble"
         );
@@ -85,17 +85,17 @@ fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>
     if !cx.is_reconfig_enabled() {
         tracing::warn!(
             target: "ensemble",
-            %members, "ignoring the newer configuration in /zookeeper/config, because reconfigEnabled is false"
+            znode_members = %members,
+            "ignoring the newer configuration in /zookeeper/config, because reconfigEnabled is false"
         );
         return None;
     }
     if !recovered.same_members(newest) {
         tracing::warn!(
             target: "ensemble",
-            %members,
-            "/zookeeper/config has a newer configuration than this server's configuration files, so a leader needs a \
-             quorum of both the old and the new members. To use only the members in zoo.cfg, add the line \
-             version={version:x} after its server.N lines and restart this server"
+            znode_members = %members, version_line = format!("version={version:x}"),
+            "/zookeeper/config is newer than the configuration files, so a leader needs a quorum of both member lists. \
+             To use only zoo.cfg, add the line in `version_line` after its server.N lines and restart"
         );
     }
     Some(Arc::new(recovered))

@@ -140,7 +140,10 @@ impl Recorder {
     fn warn_of_drops(&mut self) {
         let total = self.queue.counts().dropped;
         if std::mem::replace(&mut self.warned_of, total) != total {
-            tracing::warn!(target: "server", total, "audit log is blocked or too slow, dropping records");
+            tracing::warn!(
+                target: "server",
+                total_dropped = total, "audit log is blocked or too slow, dropping records"
+            );
         }
     }
 

@@ -108,7 +108,7 @@ impl Drop for AuditLog {
         let Counts { accepted, written, dropped } = self.queue.counts();
         let total = dropped + (accepted - written);
         if total > 0 {
-            tracing::warn!(target: "server", total, "audit log is incomplete, records were dropped");
+            tracing::warn!(target: "server", total_dropped = total, "audit log is incomplete, records were dropped");
         }
     }
 }
@@ -135,7 +135,7 @@ impl Writer {
             thread::sleep(PAUSE);
         }
         if let Err(error) = self.output.flush() {
-            tracing::error!(target: "server", %error, "cannot sync the audit log");
+            tracing::error!(target: "server", %error, "cannot sync the audit log; the latest records may be lost");
         }
         self.queue.mark_flushed();
     }

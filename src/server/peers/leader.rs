@@ -117,7 +117,11 @@ impl Leader {
             Ok(stream) => Rc::new(stream),
             Err(error) => {
                 if self.is_current(id) {
-                    tracing::warn!(target: "ensemble", leader = leader.0, %error, "the leader cannot be reached");
+                    tracing::warn!(
+                        target: "ensemble",
+                        leader = leader.0, %error,
+                        "the leader cannot be reached on its quorum port, looking for a leader again"
+                    );
                     self.lost(id);
                 }
                 return;

@@ -126,7 +126,7 @@ impl Links {
                     self.events.taken().await;
                 }
                 Err(error) => {
-                    tracing::warn!(target: "ensemble", %error, "cannot accept a learner connection");
+                    tracing::warn!(target: "ensemble", %error, "cannot accept a learner connection, retrying");
                     sleep(RETRY).await;
                 }
             }
@@ -193,7 +193,7 @@ impl Links {
             let (peer, max) = (link.stream.peer(), self.options.link_bytes_max);
             tracing::warn!(
                 target: "ensemble",
-                link = id.0, %peer, max, "send queue of a learner is full, closing connection"
+                link = id.0, %peer, max_bytes = max, "send queue of a learner is full, closing connection"
             );
             drop(links);
             self.lost(id);

@@ -443,7 +443,7 @@ fn a_new_election_address_is_opened_alongside_the_existing_one() {
 
 #[test]
 fn the_election_port_survives_malformed_messages_and_floods() {
-    on_executor("votes-rubbish", || async {
+    on_executor("votes-malformed", || async {
         let (own, theirs) = (listen(), listen());
         let (own_port, their_port) = (own.local_addr().port(), theirs.local_addr().port());
         let members = membership(&[(1, 1, own_port), (9, 2, their_port)]);
@@ -455,9 +455,9 @@ fn the_election_port_survives_malformed_messages_and_floods() {
             silent.push(connect(own_port).await);
         }
         // The server closes the connection if the handshake is invalid or carries the server's own id.
-        for rubbish in [&b"GET / HTTP/1.1\r\n\r\n........"[..], &[0xff; 64], &[0x80; 20]] {
+        for malformed in [&b"GET / HTTP/1.1\r\n\r\n........"[..], &[0xff; 64], &[0x80; 20]] {
             let stream = connect(own_port).await;
-            stream.write_all(rubbish).await.expect("written");
+            stream.write_all(malformed).await.expect("written");
             assert!(!Other::new(stream).more().await, "closed");
         }
         assert_eq!(Other::dial(own_port, 1, their_port).await.vote().await, None, "our own id is rejected");

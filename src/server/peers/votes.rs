@@ -204,7 +204,7 @@ impl Votes {
             }
             match found {
                 Ok((kept, listeners)) => {
-                    tracing::info!(target: "ensemble", ?binds, "election port changed");
+                    tracing::info!(target: "ensemble", addresses = ?binds, "election port changed");
                     self.ports.borrow_mut().retain(|port| {
                         let is_kept = kept.contains(&port.address);
                         if !is_kept {
@@ -219,7 +219,10 @@ impl Votes {
                     %error, "still cannot open the new election port, retrying"
                 ),
                 Err(error) => {
-                    tracing::error!(target: "ensemble", %error, "cannot open the new election port, retrying");
+                    tracing::error!(
+                        target: "ensemble",
+                        %error, "cannot open the new election port, keeping the old one and retrying"
+                    );
                     is_told = true;
                 }
             }
@@ -343,8 +346,7 @@ impl Votes {
         } else {
             tracing::info!(
                 target: "ensemble",
-                server = to.0, %error,
-                "election port of peer is unreachable, retrying as long as this server has a vote to send to it"
+                server = to.0, %error, "election port of peer is unreachable, retrying while there is a vote to send"
             );
         }
     }
@@ -394,10 +396,7 @@ impl Votes {
             match listener.accept().await {
                 Ok(accepted) => self.accepted(accepted),
                 Err(error) => {
-                    tracing::warn!(
-                        target: "ensemble",
-                        %error, "cannot accept an election connection"
-                    );
+                    tracing::warn!(target: "ensemble", %error, "cannot accept an election connection, retrying");
                     sleep(ACCEPT_PAUSE).await;
                 }
             }

@@ -201,7 +201,7 @@ impl State {
         if let Err(error) = started {
             tracing::warn!(
                 target: "client",
-                %error, word = word.name(), "could not start a thread for a four-letter command, closing connection"
+                %error, command = word.name(), "could not start a thread for a four-letter command, closing connection"
             );
             self.say_to_all(shard, ticket, "");
         }

@@ -26,7 +26,7 @@ impl State {
             self.stats.figures.add(Counter::ClosedNotServing, u64::from(connection.tls.is_some()));
             tracing::debug!(
                 target: "client",
-                peer = %connection.peer, standing = ?self.standing, "not serving clients, closing connection"
+                peer = %connection.peer, role = ?self.standing, "not serving clients, closing connection"
             );
             return Flow::Close;
         }

@@ -633,7 +633,7 @@ impl State {
             };
             tracing::warn!(
                 target: "client",
-                peer = %connection.peer, bytes, max = options.held_bytes_max,
+                peer = %connection.peer, bytes, max_total_bytes = options.held_bytes_max,
                 "too many unsent responses and incomplete requests, closing the connection with the largest backlog"
             );
             connection.give_up();
@@ -690,7 +690,10 @@ impl State {
     /// Handles a change of the server's role. Closes all client connections, as Apache does, because the outcome of
     /// their unanswered requests is unknown.
     fn stand(&mut self, standing: Standing, version: Version) {
-        tracing::debug!(target: "client", ?standing, zxid = %version.zxid(), "shard received the server's new role");
+        tracing::debug!(
+            target: "client",
+            role = ?standing, zxid = %version.zxid(), "server role changed, closing this thread's client connections"
+        );
         self.standing = standing;
         (self.lease, self.is_silent) = (Self::first_lease(standing), false);
         self.since = clock::now();

@@ -48,7 +48,8 @@ impl State {
                         let may_stay = sasl.failed_allowed && !is_enforced;
                         tracing::warn!(
                             target: "client",
-                            peer = %connection.peer, %refused, may_stay, "SASL authentication failed"
+                            peer = %connection.peer, reason = %refused, connection_kept = may_stay,
+                            "SASL authentication failed"
                         );
                         match (may_stay, is_enforced) {
                             (true, _) => (ErrorCode::OK, None),

@@ -65,7 +65,8 @@ impl State {
             }
             tracing::info!(
                 target: "client",
-                peer = %connection.peer, "TLS 1.2 key reached its data limit, closing connection"
+                peer = %connection.peer,
+                "TLS 1.2 key reached its data limit, closing connection; the client can reconnect and keep its session"
             );
             connection.stage = Stage::Ending;
             if !connection.has_unsent() && !connection.is_writing {

@@ -91,7 +91,7 @@ pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u
             Some(membership) => cx.configurations.set_last_seen(cx.core, cx.election, Arc::new(membership)),
             None => tracing::error!(
                 target: "ensemble",
-                text = %String::from_utf8_lossy(text), "leader proposed an invalid configuration"
+                config = %String::from_utf8_lossy(text), "leader proposed an invalid configuration, ignoring it"
             ),
         }
     } else {
@@ -126,16 +126,17 @@ fn can_keep(own: &Membership, leaders_text: &[u8]) -> bool {
     if version <= own.version || !Membership::is_reconfiguration(version) {
         tracing::warn!(
             target: "ensemble",
-            %text, "the leader's configuration differs, keeping the one in zoo.cfg because reconfigEnabled is false"
+            leader_config = %text,
+            "the leader's configuration differs from zoo.cfg, keeping zoo.cfg because reconfigEnabled is false"
         );
         return true;
     }
     tracing::error!(
         target: "ensemble",
-        %text,
+        leader_config = %text, version_line = format!("version={version:x}"),
         "cannot join the reconfigured ensemble because reconfigEnabled is false on this server. Set \
-         reconfigEnabled=true on all servers and restart this one. Or, if the members in its zoo.cfg are correct, add \
-         the line version={version:x} after its server.N lines, so that it joins with those members after a restart"
+         reconfigEnabled=true on all servers and restart this one. Or, if zoo.cfg lists the correct members, add the \
+         line in `version_line` after its server.N lines and restart"
     );
     false
 }
@@ -150,9 +151,9 @@ pub(super) fn log_if_older(cx: &Context<'_>, activated: &Membership) {
             target: "ensemble",
             leader_version = format_args!("{:x}", activated.version),
             own_version = format_args!("{:x}", present.version),
-            "the leader's configuration is older than this server's, ignoring it. This happens if the data was \
-             wiped or restored and the configuration files were kept. To fix it, remove the version suffix from the \
-             name of the dynamic file and from dynamicConfigFile on each server"
+            "the leader's configuration is older than this server's, ignoring it; the data may have been wiped or \
+             restored. On each server, remove the version suffix from the dynamic file's name and from \
+             dynamicConfigFile"
         );
     }
 }

@@ -127,7 +127,7 @@ impl Following {
         if let Phase::Serving { proves_at } = &mut self.phase
             && proves_at.take_if(|at| cx.core.log_durable() >= *at).is_some()
         {
-            tracing::info!(target: "ensemble", "received the leader's history, voting from now on");
+            tracing::info!(target: "ensemble", "caught up with the leader; this member's vote now counts in elections");
             doubt::save_mark(cx, false);
         }
     }
@@ -514,7 +514,8 @@ fn log_if_mismatch(followed: &Followed<'_>) {
         tracing::error!(
             target: "ensemble",
             zxid = %mismatch.zxid, expected = mismatch.expected, actual = mismatch.actual,
-            "tree digest differs from the leader's after this transaction"
+            "tree digest differs from the leader's after this transaction; this member keeps serving data that may be \
+             wrong"
         );
     }
 }

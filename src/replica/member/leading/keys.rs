@@ -37,9 +37,8 @@ pub(super) fn finish(zab: &mut Leader, core: &mut Core, plan: KeyPlan, zxid: Zxi
         KeyPlan::Withdraw => {
             tracing::info!(
                 target: "ensemble",
-                "a server cannot use secret session passwords (it is an Apache server, an older release, or has \
-                 zoo.sessionPasswords=apache), switching to Apache's session passwords. Clients are disconnected once \
-                 and keep their sessions"
+                "switching to Apache's session passwords; clients reconnect once and keep their sessions. A member \
+                 runs Apache ZooKeeper or an older release, or has zoo.sessionPasswords=apache"
             );
             clients::close_users_of_key(core);
         }

@@ -568,9 +568,9 @@ impl Leading {
             let peer = self.links.peer(link);
             tracing::warn!(
                 target: "ensemble",
-                ?link,
-                ?peer,
-                "backlog of forwarded requests is too large because the local disk is full or too slow, closing connection"
+                ?link, ?peer,
+                "too many forwarded requests are waiting, closing learner connection; the local disk is full or too \
+                 slow"
             );
             self.close_link(cx.core, link);
         }
@@ -706,7 +706,7 @@ impl Leading {
         if designated != my_id {
             tracing::info!(
                 target: "ensemble",
-                designated = designated.0, "handing over leadership after reconfiguration"
+                new_leader = designated.0, "handing over leadership after reconfiguration"
             );
             cx.handover.designate(Some(designated));
             self.phase = Phase::Retiring { was_established: self.has_clients() };
