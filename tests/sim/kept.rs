@@ -74,6 +74,7 @@ const LATER: &[u64] = &[
     182592, // Checker: the log was purged before a learner asked for it.
     195039, // The confirmation of one reconfiguration released the response to the next.
     197391, // Checker: a new voter had the longest log, and no old voter could safely truncate it.
+    246025, // A leader with a full disk could not withdraw the session key, and a voter waited for that forever.
 ];
 
 pub fn seeds() -> impl Iterator<Item = u64> {

@@ -8,7 +8,7 @@ use super::link::{Handshake, Link};
 use super::{Leader, LeaderPhase, LinkId};
 use crate::ids::ServerId;
 use crate::time::Instant;
-use crate::wire::quorum::{LearnerInfo, QuorumPacket};
+use crate::wire::quorum::{LearnerInfo, PacketType, QuorumPacket};
 use crate::wire::session_key::KeyUse;
 use crate::zab::Strangers;
 
@@ -101,6 +101,13 @@ impl Leader {
         link.held = waits.then(|| packet.clone());
         self.keys.has_news = true;
         waits
+    }
+
+    /// The followers that must wait to join because they do not support the session password key.
+    pub(super) fn waiting_followers(&self) -> impl Iterator<Item = ServerId> {
+        let packets = self.links.values().filter_map(|link| link.held.as_ref());
+        let of_followers = packets.filter(|packet| packet.kind == PacketType::FOLLOWERINFO);
+        of_followers.filter_map(|packet| LearnerInfo::decode(packet.data.as_deref()).server)
     }
 
     /// The earliest time at which a server that does not support the session password key may join. `None` if the key

@@ -614,12 +614,15 @@ impl Leader {
     }
 
     /// Whether the live followers could elect another leader without this server.
+    ///
+    /// Followers that wait for the withdrawal of the session password key count too. A leader with a full disk cannot
+    /// log that withdrawal, so they would wait forever (seed 246025 of the simulator).
     pub fn is_dispensable(&self) -> bool {
         let others = self
             .links
             .values()
             .filter(|link| link.stage == Handshake::Serving && !link.observer && self.tick <= link.alive_until_tick);
-        let others: Vec<_> = others.map(|link| link.server).collect();
+        let others: Vec<_> = others.map(|link| link.server).chain(self.waiting_followers()).collect();
         self.phase == LeaderPhase::Established
             && self.reconfiguration.is_none()
             && self.retires_at_tick.is_none()

@@ -137,3 +137,18 @@ fn a_new_leader_withdraws_the_key_if_its_quorum_needs_a_server_without_key_suppo
     assert_eq!(world.comes(2, session, told), Some(apaches(session)));
     assert!(world.comes(1, session, apaches(session)).is_some());
 }
+
+/// Regression test for seed 246025 of the simulator. The leader cannot log the withdrawal of the key, so server 1 cannot
+/// join it. Server 1 can still help to elect another leader.
+#[test]
+fn a_leader_with_a_full_disk_steps_down_for_a_voter_that_waits_for_the_withdrawal() {
+    let mut world = World::with_keys(&[1, 2, 3]);
+    let (session, _) = world.open(2);
+    world.room(3, world.logs[&3].0, true);
+    world.without_keys.insert(1);
+    let (dial, leader, link) = world.links.remove(&1).unwrap();
+    world.events.extend([(1, Event::LeaderLost(dial)), (leader, Event::LinkClosed(link))]);
+    world.run(20_000);
+    assert_eq!(world.standings()[..2], [Standing::Following, Standing::Leading]);
+    assert!(world.comes(1, session, apaches(session)).is_some());
+}
