@@ -20,10 +20,10 @@ use zoo_server::storage::recovery;
 use zoo_server::tree::{self, Tree};
 use zoo_server::wire::txn::TxnRecord;
 
-/// Records of a group commit.
+/// The number of records in one group commit.
 const BATCH: usize = 5_000;
 
-/// Waits until everything is durable and no snapshot is under way.
+/// Runs the log core until it emits a report for which `is_done` returns true.
 fn settle(core: &mut LogCore, disk: &mut Ring, is_done: impl Fn(&Report) -> bool) {
     let mut done = Vec::new();
     loop {
@@ -39,7 +39,8 @@ fn settle(core: &mut LogCore, disk: &mut Ring, is_done: impl Fn(&Report) -> bool
     }
 }
 
-/// Fills a folder with `znodes` znodes, either in the log or in a snapshot followed by an empty log.
+/// Fills a folder with `znodes` znodes. If `snapshot` is set, they are stored in a snapshot, and the log has no records
+/// after that snapshot. Otherwise they are stored in the log.
 fn fill(folder: &Path, znodes: usize, snapshot: bool) {
     let mut disk = Ring::open(folder, &ring::Options::default()).expect("the folder opens");
     let recovered = recovery::recover(&mut disk, &recovery::Options::default(), &mut |_| {}).expect("an empty folder");
@@ -58,7 +59,8 @@ fn fill(folder: &Path, znodes: usize, snapshot: bool) {
             tree.apply(header, txn, &mut changes);
             changes.clear();
         }
-        // The log must not end before the snapshot does, so the last record is written to both.
+        // The log must not end before the snapshot does. So even if the znodes go into a snapshot, the last records
+        // also go into the log.
         if !snapshot || header.zxid.0 > znodes as i64 {
             bytes.clear();
             TxnRecord { header: *header, txn: txn.clone(), digest: None }.encode(&mut bytes);

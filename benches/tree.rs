@@ -1,10 +1,12 @@
-//! Compares the versioned map with a plain `HashMap<String, Box<_>>`: get, set, create and delete of a random znode
-//! among 10,000 and among 1,000,000. Each write to the versioned map ends a version, and the last four versions stay
-//! alive. This is the worst case, because batched writes cost less. The budget: a get takes at
-//! most 1.5 x the HashMap's time, a write at most 1.5 us, and a znode at most 300 bytes besides its path and data.
+//! Compares the versioned map with a plain `HashMap<String, Box<_>>`. The benchmark gets, sets, creates and deletes a
+//! random znode, in maps of 10,000 and of 1,000,000 znodes. Each write to the versioned map ends a version, and the
+//! last four versions stay alive. This is the worst case, because batched writes cost less.
 //!
-//! Also measures a walk over a whole version of a tree, as a snapshot does it: through [`ImageSource`], including the
-//! records.
+//! A get should take at most 1.5 times as long as in the `HashMap`. A write should take at most 1.5 us. A znode should
+//! need at most 300 bytes besides its path and data.
+//!
+//! The benchmark also measures a walk over one whole version of a tree. Like a snapshot, the walk goes through
+//! [`ImageSource`] and produces the snapshot's records.
 //!
 //! First prints a table of medians. The two maps take turns, so that noise affects both alike. Then runs the same
 //! measurements with criterion. Times are the thread's CPU time. `cargo bench --bench tree -- table` prints only the
@@ -30,7 +32,8 @@ const VERSIONS_ALIVE: usize = 4;
 /// The number of keys created and deleted in one measurement.
 const FRESH: usize = 2_000;
 
-/// Counts the allocated bytes, including allocator overhead (glibc: 8 bytes per block, rounded up to 16).
+/// An allocator that counts the allocated bytes. The count includes glibc's overhead: each block grows by 8 bytes and
+/// is then rounded up to a multiple of 16.
 struct Counting;
 
 static HELD: AtomicUsize = AtomicUsize::new(0);
@@ -39,11 +42,11 @@ fn cost(layout: Layout) -> usize {
     ((layout.size() + 8).next_multiple_of(16)).max(32)
 }
 
-// SAFETY: only counts, and forwards every call to the system allocator.
+// SAFETY: this allocator only counts bytes. It forwards every call unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         HELD.fetch_add(cost(layout), Ordering::Relaxed);
-        // SAFETY: as the caller promises.
+        // SAFETY: `System.alloc` has the same requirements as this method, and the caller guarantees them.
         unsafe { System.alloc(layout) }
     }
 
@@ -183,7 +186,8 @@ fn path(n: usize) -> String {
     format!("/services/app-{:03}/node-{n:010}", n % 1000)
 }
 
-/// Paths in random order, stored in that order. They are then hot in the cache, like requests just read from a socket.
+/// Returns the paths for `range` in random order. They are allocated in that same order, so reading them in sequence
+/// hits the cache. This resembles requests that were just read from a socket.
 fn shuffled(range: std::ops::Range<usize>, seed: u64) -> Vec<Box<str>> {
     let mut order: Vec<usize> = range.collect();
     let mut random = seed | 1;
@@ -265,7 +269,7 @@ impl<S: Store> Bench<S> {
         total
     }
 
-    /// Nanoseconds for one get, set, create, delete.
+    /// Returns the average time of each operation in nanoseconds, in the order get, set, create, delete.
     fn round(&mut self, times: usize) -> [f64; 4] {
         let (get, set) = (self.gets(times), self.sets(times));
         let [create, delete] = self.creates_and_deletes(times);

@@ -18,7 +18,7 @@ const KINDS: [(WatchKind, &str); 3] = [
     (WatchKind::Persistent, "persistent"),
     (WatchKind::PersistentRecursive, "recursive"),
 ];
-/// Paths that are watched.
+/// The number of watched paths.
 const PATHS: usize = 100_000;
 
 fn main() {
@@ -42,7 +42,7 @@ fn main() {
         for watchers in [1, 100] {
             let mut watches = Watches::new(kind, PATHS / watchers, watchers);
             group.throughput(Throughput::Elements(watchers as u64));
-            // Firing removes one-shot watches, so their cost includes setting them again.
+            // A one-shot watch is removed when it fires, so the measured time includes setting the watch again.
             group.bench_with_input(BenchmarkId::new("fire", watchers), &watchers, |bencher, _| {
                 bencher.iter(|| watches.fire_and_renew());
             });
@@ -51,7 +51,7 @@ fn main() {
     }
     let mut group = criterion.benchmark_group("watch");
     group.warm_up_time(Duration::from_millis(300)).measurement_time(Duration::from_secs(1)).sample_size(20);
-    // A client with a thousand watches disconnects. It sets them again between iterations.
+    // In each iteration, a client with a thousand watches disconnects, and then sets all its watches again.
     group.throughput(Throughput::Elements(1000));
     let mut watches = Watches::new(WatchKind::Data, 1000, 1);
     group.bench_function("a client with 1000 watches comes and goes", |bencher| {

@@ -72,7 +72,8 @@ impl Epoch {
     /// never decrease and there are only 2^31 of them.
     pub const LEAP_MAX: u32 = 1 << 16;
 
-    /// Whether this epoch exceeds `known` by at most [`Self::LEAP_MAX`], so that it may be accepted from a peer.
+    /// Whether this epoch is no greater than `known` plus [`Self::LEAP_MAX`]. Such an epoch may be accepted from a
+    /// peer.
     pub const fn is_in_reach_of(self, known: Self) -> bool {
         self.0.saturating_sub(known.0) <= Self::LEAP_MAX
     }
@@ -116,9 +117,10 @@ impl HistoryId {
     /// Returns a member's history id after the admin command `restore`. `self` is the id before the restore, and `hash`
     /// is the hash of the snapshot file. All members compute the same id without communicating.
     ///
-    /// The same file may be restored twice, so the current history may already have begun with that file. `has_changed`
-    /// says whether the tree has changed since that first restore. If it has, the id must change too. With the old id,
-    /// the member would get those changes back from its leader.
+    /// The same file may be restored twice, so the current history may have begun with an earlier restore of that file.
+    /// `has_changed` says whether the tree has changed since the earlier restore. If the tree has changed, the id must
+    /// change too. If the member kept the old id, its leader would send it the changes that the restore has just
+    /// undone.
     ///
     /// If the tree has not changed, the id stays the same. This matters when the operator restores the members one by
     /// one. The last member may already have received the new id from the others, and its own restore must not change
@@ -162,7 +164,8 @@ impl HistoryId {
 pub struct SessionId(pub i64);
 
 impl SessionId {
-    /// No session. A client sends it to request a new session, and the server replies with it to reject a session.
+    /// The id that means "no session". A client sends this id to request a new session. The server replies with this id
+    /// to reject a session.
     pub const NONE: Self = Self(0);
 }
 

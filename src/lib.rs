@@ -91,8 +91,9 @@
 //! - To change the code: [`guide::architecture`] and [`guide::contributing`].
 //! - To upgrade: [`guide::changelog`].
 //!
-//! The other modules are public only for this project's binary, tests and benchmarks, and may change at any time. To
-//! read their documentation, run `cargo doc --no-deps --document-private-items --features internal-docs --open`.
+//! Modules that this documentation does not list are public only for this project's binary, tests and benchmarks. They
+//! may change at any time. To read their documentation, run `cargo doc --no-deps --document-private-items --features
+//! internal-docs --open`.
 
 pub mod client;
 pub mod guide;

@@ -1,5 +1,5 @@
-//! End-to-end tests of `zoo-server bench`. It runs against a responder that answers correctly, wrongly, late or not at
-//! all. Every workload also runs against this server.
+//! End-to-end tests of `zoo-server bench`. The tool runs against a stub server (`responder`) that answers correctly,
+//! wrongly, late or not at all. Every workload also runs against the real server.
 
 #[path = "../benches/generator/responder.rs"]
 mod responder;
@@ -179,7 +179,7 @@ fn invalid_arguments_are_rejected() {
     }
 }
 
-/// This server, killed when dropped.
+/// A `zoo-server` child process. It is killed when this value is dropped.
 struct Server {
     child: Child,
     port: u16,

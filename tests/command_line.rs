@@ -274,7 +274,7 @@ fn a_disk_failure_is_reported_and_stops_the_server() {
 fn unwritable_log_output_does_not_affect_the_server() {
     let dir = tempfile::tempdir().expect("a folder");
     let words = ["run", "--log-level", "debug"];
-    // The reader of the log output has exited.
+    // Close the pipe that receives the log output, as if its reader had exited.
     let mut server = Running::spawn(program(dir.path()).args(words));
     drop(server.child.stderr.take());
     assert!(server.ask("srvr").starts_with("Zookeeper version"));
@@ -305,7 +305,7 @@ fn a_stalled_log_reader_does_not_block_the_server() {
         assert!(!matches!(stream.read(&mut [0]), Err(error) if error.kind() == ErrorKind::WouldBlock), "timed out");
     }
     assert!(server.ask("srvr").starts_with("Zookeeper version"));
-    // Once the log is read again, it reports the dropped lines.
+    // Start reading the server's log output. The server must then report that it has dropped lines.
     let stderr = server.child.stderr.take().expect("piped");
     let mut lines = BufReader::new(stderr).lines().map(|line| line.expect("text"));
     assert!(lines.any(|line| line.contains("log lines were dropped")));
@@ -327,7 +327,8 @@ fn a_stalled_log_reader_does_not_block_the_server() {
 #[test]
 fn closing_the_terminal_causes_a_clean_shutdown() {
     let dir = tempfile::tempdir().expect("a folder");
-    // The tests may run under nohup, and child processes would inherit the ignored SIGHUP.
+    // Use `env` to restore the default action of SIGHUP. The tests may run under nohup, and the server would then
+    // inherit the setting that ignores SIGHUP.
     let mut exposed = Command::new("env");
     exposed.args(["--default-signal=HUP", env!("CARGO_BIN_EXE_zoo-server"), "run"]).current_dir(dir.path());
     exposed.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());

@@ -1,11 +1,14 @@
 //! Cuts the power after every disk operation of a run, recovers, and compares the result with the acknowledged
 //! transactions.
 //!
-//! The run appends batches of varying size across several small segments, takes snapshots, purges, closes and reopens.
-//! It is repeated with a power cut at each operation: write, sync, create, rename, remove and directory sync. For each
-//! cut, several disk images are drawn, each with a random subset of the unsynced sectors, names and lengths. Each image
-//! must recover to a prefix of the appended transactions that includes all that were reported durable. The bytes and
-//! the tree must match exactly. The log must then accept more writes, and survive another power cut.
+//! The run appends batches of varying size across several small segments. It also takes snapshots, purges old files,
+//! and closes and reopens the log. The test repeats the run with a power cut at each operation: write, sync, create,
+//! rename, remove and directory sync.
+//!
+//! For each cut, the test generates several disk images. Each image keeps a random subset of the unsynced sectors, file
+//! names and file lengths. Recovery from each image must give a prefix of the appended transactions. That prefix must
+//! include every transaction that was reported durable. The bytes and the tree must match exactly. The log must then
+//! accept more writes, and survive another power cut.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +26,7 @@ use zoo_server::wire::error_code::ErrorCode;
 use zoo_server::wire::op::OpCode;
 use zoo_server::wire::txn::{CreateKind, CreateTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
 
-/// How many images are drawn for each operation.
+/// The number of random disk images that are tested for each power cut.
 const IMAGES: u64 = if cfg!(debug_assertions) { 6 } else { 40 };
 const LOG_ID: u64 = 0x0123_4567_89ab_cdef;
 
@@ -181,7 +184,8 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Runs the script until it ends or the power is cut. Returns the durable zxid and how far the script got.
+/// Runs the script until it ends or the power is cut. Returns the highest zxid that was reported as durable, the
+/// highest zxid that was appended, and the counts of snapshots and purges.
 fn play(script: &Script, disk: &SimDisk, force_sync: bool) -> (i64, i64, [usize; 2]) {
     let (mut promised, mut appended, mut counts) = (0, 0, [0; 2]);
     for opening in 0..3 {
@@ -206,7 +210,8 @@ fn play(script: &Script, disk: &SimDisk, force_sync: bool) -> (i64, i64, [usize;
             run.core.handle(Command::Close);
         }
         run.settle();
-        // Records reported durable before the reopening must survive, even if nothing was reported since.
+        // If a record was reported as durable before the log was reopened, it must survive. This holds even if the
+        // reopened log has reported nothing.
         promised = promised.max(run.durable);
         appended = appended.max(run.appended);
         counts[0] += run.snapshots;
@@ -235,7 +240,7 @@ fn check(script: &Script, image: &SimDisk, promised: i64, appended: i64, what: &
         assert_eq!(beside.tree.view().digest(), script.digests[end as usize], "{what}, with threads");
         assert_eq!(beside.sessions, recovered.sessions, "{what}, with threads");
     }
-    // Also compare the bytes, as far back as the log reaches.
+    // Also compare each log record after the snapshot with the script's record, byte for byte.
     let mut disk = image.clone();
     let index = LogIndex::read(&mut disk).expect("recovery has read it");
     let from = recovered.snapshot.unwrap_or(Zxid::ZERO);
@@ -252,7 +257,8 @@ fn check(script: &Script, image: &SimDisk, promised: i64, appended: i64, what: &
     end
 }
 
-/// Opens an image, continues the run, cuts the power again at once or after some work, and checks again.
+/// Opens a crash image and appends more records. Then simulates two more power cuts, one while the records are being
+/// written and one after they are durable. Checks recovery after each cut.
 fn go_on(script: &Script, image: &SimDisk, seed: u64, what: &str) {
     let Some(mut run) = Run::open(script, image, true) else { panic!("{what}: cannot reopen") };
     let start = run.durable;

@@ -1,9 +1,11 @@
-//! Cuts the power after every disk operation of runs that truncate the log, install snapshots and save epochs.
+//! Simulates a power cut after each disk operation of a test run. The runs truncate the log, install snapshots and save
+//! epochs.
 //!
-//! Like `crash_images.rs`, but some cuts allow more than one outcome. During a truncation, the folder must hold either
-//! the whole old log or the whole truncated log. The same applies to installing a snapshot and to each epoch file.
-//! Everything reported durable must survive. The recovered records and tree must exactly match one of the appended
-//! histories. The log must then accept more writes and another truncation.
+//! These tests resemble those in `crash_images.rs`, but some power cuts have more than one valid outcome. After a cut
+//! during a truncation, the folder must hold either the whole old log or the whole truncated log. Installing a snapshot
+//! and writing an epoch file must also be all-or-nothing. Everything that was reported as durable must survive. The
+//! recovered records and tree must exactly match one of the appended histories. The log must then accept more writes
+//! and another truncation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +23,7 @@ use zoo_server::wire::acl::AclList;
 use zoo_server::wire::op::OpCode;
 use zoo_server::wire::txn::{CreateKind, CreateTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
 
-/// How many images are drawn for each operation.
+/// The number of random disk images that are tested for each power cut.
 const IMAGES: u64 = if cfg!(debug_assertions) { 3 } else { 30 };
 const HISTORY_MAX: usize = 9;
 
@@ -117,7 +119,7 @@ impl Member {
     fn new(disk: &SimDisk) -> Self {
         let tree = Tree::new(tree::Options::default());
         let history = History { base_digest: tree.view().digest(), ..History::default() };
-        // The first opening creates files that represent the empty history.
+        // When the folder is first opened, it gets files that represent the empty history.
         let none = BTreeSet::from([Epoch(0)]);
         let promise = Promise { histories: vec![(history.clone(), Zxid::ZERO)], accepted: none.clone(), current: none };
         let mut member =
@@ -166,7 +168,7 @@ impl Member {
         }
     }
 
-    /// Runs the core for this many completions, or until it is idle.
+    /// Runs the log core until it has handled `completions` disk completions, or until it is idle.
     fn work(&mut self, completions: usize) {
         let mut done = Vec::new();
         for _ in 0..completions {
@@ -284,7 +286,8 @@ fn play(disk: &SimDisk) -> Member {
         }
     }
     member.settle();
-    // Truncate records that a new leader lacks. One of them shares a frame with a record that stays.
+    // Truncate the log to remove records that a new leader lacks. One removed record is in the same frame as a record
+    // that stays.
     member.epochs(Some(2), None);
     let last = member.history.end().0;
     member.append(1, 5);
@@ -295,7 +298,7 @@ fn play(disk: &SimDisk) -> Member {
     member.settle();
     member.snapshot();
     member.work(5);
-    // Truncate to a point before the snapshot, which must then be removed.
+    // Truncate the log to a point before the snapshot. The truncation must remove that snapshot.
     let last = member.history.end().0;
     member.append(2, 4);
     member.settle();
@@ -361,7 +364,7 @@ fn check(image: &SimDisk, promise: &Promise, what: &str) -> History {
     let bytes: Vec<(Zxid, &[u8])> = recovered.history.iter().map(|(zxid, bytes)| (*zxid, &bytes[..])).collect();
     let expected: Vec<(Zxid, &[u8])> = held.records.iter().map(|record| (record.zxid, &record.bytes[..])).collect();
     assert!(expected.ends_with(&bytes), "{what}: the last records");
-    // The log before a snapshot may have been purged.
+    // If a snapshot exists, the log before it may have been purged. The recovered history then has no minimum length.
     let files = image.files();
     let least =
         if files.keys().any(|name| name.starts_with("snapshot.")) { 0 } else { expected.len().min(HISTORY_MAX) };
@@ -372,7 +375,8 @@ fn check(image: &SimDisk, promise: &Promise, what: &str) -> History {
     held
 }
 
-/// Opens an image, appends, truncates, and appends again.
+/// Checks that the log in a crash image is still usable. Opens the log, appends records, truncates the log or installs
+/// a snapshot, and then appends again.
 fn go_on(image: &SimDisk, held: &History, seed: u64, what: &str) {
     let epochs = recover(image).expect("it was recovered before").epochs;
     let (accepted, current) = (BTreeSet::from([epochs.accepted]), BTreeSet::from([epochs.current]));
@@ -403,7 +407,7 @@ fn go_on(image: &SimDisk, held: &History, seed: u64, what: &str) {
     member.settle();
     assert!(!member.failed && member.cuts + member.installs == 1, "{what}: the log accepts more writes");
     check(&member.disk.crash_image(seed + 1), &member.promise, &format!("{what}, gone on and changed"));
-    // Opening an image must remove the leftovers of the power cut.
+    // The earlier call to `member.open()` must have removed the temporary files that the power cut left on the disk.
     let left: Vec<String> = member.disk.files().into_keys().filter(|name| is_left_over(name)).collect();
     assert!(left.is_empty(), "{what}: {left:?}");
 }

@@ -142,7 +142,8 @@ fn recover(disk: &SimDisk) -> Result<Recovered, StorageError> {
 fn folder(log_id: u64, end: End) -> Folder {
     let mut writer = Writer::new(log_id);
     if end == End::Rebuilt {
-        // A log that starts with an installed snapshot and is truncated twice: within a frame and at a frame boundary.
+        // Build a log that starts with an installed snapshot. Then truncate the log twice: once within a frame, and
+        // once at a frame boundary.
         writer.create(9, 300);
         writer.install(log_id ^ 0xffff);
         writer.create(30, 900);
@@ -186,7 +187,8 @@ const EPOCHS: Epochs = Epochs { accepted: Epoch(14), current: Epoch(13), in_doub
 enum End {
     Closed,
     Killed,
-    /// Closed after truncations and a snapshot installation.
+    /// The server closed the log, as in `Closed`. Earlier in its run, it had truncated the log and installed a
+    /// snapshot.
     Rebuilt,
 }
 
@@ -329,7 +331,8 @@ fn cases(folder: &Folder, other_log: &Files) -> Vec<Case> {
             {
                 donors.extend(bytes.get(from..from.wrapping_add(BLOCK_LEN)).map(<[u8]>::to_vec));
             }
-            // Data from the same offset of every other file, and of this file in another log.
+            // Also take the block at the same offset from every other file, and from the file with the same name in
+            // `other_log`.
             let others = folder.files.iter().filter(|(other, _)| *other != name).map(|(_, bytes)| bytes);
             for other in others.chain(other_log.get(name)) {
                 donors.extend(other.get(at..at + BLOCK_LEN).map(<[u8]>::to_vec));

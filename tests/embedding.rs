@@ -15,7 +15,7 @@ type TestResult = Result<(), Box<dyn std::error::Error>>;
 /// How long anything may take before the test fails.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Set in a child process.
+/// The environment variable that tells a test that it runs in a child process.
 const CHILD_VARIABLE: &str = "ZOO_EMBEDDING_CHILD";
 
 /// Runs `body` in a child process that runs only the calling test.
@@ -335,7 +335,8 @@ fn failed_starts_name_the_remedy_and_leak_nothing() -> TestResult {
         assert!(error.contains("address already in use"), "{error}");
         assert_settles_at(before);
 
-        // With this limit the start fails at its last step, the executor, when the log thread is already running.
+        // With this limit, startup fails at its last step, which creates the executor. The log thread is already
+        // running by then.
         limit_locked_memory(256 << 10);
         let server = ZookeeperServer::builder().build()?;
         for error in [message(server.start()), message(server.start()), message(Ensemble::builder(3).start())] {
@@ -354,7 +355,8 @@ fn an_ensemble_of_five_fits_the_usual_limit_of_locked_memory() -> TestResult {
         let ensemble = Ensemble::builder(5).start()?;
         ensemble.member(0).create("/test", b"one", 1)?;
         assert_eq!(ensemble.member(4).get("/test")?.0, b"one");
-        // Some kernels do not apply the limit to io_uring rings, so also check the documented size per server.
+        // Some kernels do not count io_uring rings as locked memory, so the ensemble may start even if its rings exceed
+        // the limit. Also check that each server's lockable memory stays within the documented size.
         let per_server = lockable_bytes()? / 5;
         assert!((1..=300 << 10).contains(&per_server), "{per_server} bytes per server");
         Ok(())
@@ -375,7 +377,7 @@ fn a_server_beyond_the_limit_of_locked_memory_names_the_remedy() -> TestResult {
                 }
             }
         }
-        // Not every kernel counts rings as locked memory, so all starts may succeed.
+        // The loop above may end without an error, because some kernels do not count io_uring rings as locked memory.
         servers.iter().try_for_each(|server| server.create("/test", b"", 1).map(drop))?;
         Ok(())
     })

@@ -16,12 +16,13 @@ fn number(told: &Told, name: &str) -> u64 {
     value.parse().unwrap_or_else(|_| panic!("{name} is {value}"))
 }
 
-/// How much a metric has grown. An operation that was never requested has no metric.
+/// How much the metric `name` has grown from `before` to `told`. A metric that is missing from `before` counts as 0,
+/// because an operation has no metrics until it is first requested.
 fn since(told: &Told, before: &Told, name: &str) -> u64 {
     number(told, name) - before.get(name).map_or(0, |_| number(before, name))
 }
 
-/// Apache reports these names in every role.
+/// Asserts that `told` contains all `mntr` keys that Apache reports in every role.
 fn assert_has_apaches_names(told: &Told) {
     let names = include_str!("../src/admin/answer/apache_mntr_keys.txt").lines();
     let missing: Vec<_> = names.filter(|name| !told.contains_key(*name)).collect();
@@ -57,7 +58,7 @@ fn a_standalone_server_syncs_once_per_write_of_a_synchronous_client() {
         server.get("/a").expect("read");
     }
     assert!(server.set("/a", b"x", 1).is_err(), "a stale writer");
-    // The session, the create, the sets, and the rejected write, which is also a transaction.
+    // Each of these is one transaction: opening the session, the create, each set, and the rejected write.
     let writes = 1 + 1 + SETS + 1;
     let told = server.monitor().expect("it runs");
     assert_eq!(number(&told, "zk_stage_sync_cnt"), writes, "one sync per sequential write");
@@ -139,7 +140,8 @@ fn leader_and_follower_metrics_count_replicated_writes() {
     let ensemble = Ensemble::builder(3).temporary().start().expect("starts");
     let leader = ensemble.leader(PATIENCE).expect("a leader is elected");
     let follower = (leader + 1) % 3;
-    // Wait for both followers first: a late one would get earlier writes by catch-up, which no metric counts.
+    // First wait until both followers are synchronized. A follower that joined late would receive the earlier writes
+    // during its synchronization, and no metric counts those writes.
     once(ensemble.member(leader), "both follow", |told| number(told, "zk_synced_followers") == 2);
     // Before counting, wait until the setup is committed: the session password key, two sessions and two znodes.
     let has_committed = |count| {
@@ -161,7 +163,7 @@ fn leader_and_follower_metrics_count_replicated_writes() {
     for version in 1..=SETS as i32 {
         ensemble.member(follower).set("/b", b"x", version).expect("set");
     }
-    // Each of the two servers receives one create and the sets.
+    // The leader and the follower each receive one `create` request and `SETS` `setData` requests.
     let own = 1 + SETS;
     let all = 2 * own;
 
@@ -212,7 +214,8 @@ fn leader_and_follower_metrics_count_replicated_writes() {
         since(told, &follower_before, "zk_cnt_proposal_ack_creation_latency") >= all
     });
 
-    // If the other servers form a quorum faster than this one syncs, several transactions may share a sync.
+    // The other servers may commit a transaction before this server has synced it. So one sync may cover several
+    // transactions.
     for (told, before) in [(&of_leader, &leader_before), (&of_follower, &follower_before)] {
         let syncs = since(told, before, "zk_stage_sync_cnt");
         assert!((1..=all).contains(&syncs), "{syncs} syncs for {all} transactions");

@@ -30,7 +30,8 @@ const LAYERS: &[(&str, u8)] = &[
     ("cli", 9),
 ];
 
-/// Names that only the listed modules may use, so that the simulator can replay the state machines from a seed.
+/// Each entry holds a name and the only modules that may use it. These restrictions let the simulator replay the state
+/// machines from a seed.
 const CONFINED: &[(&str, &[&str])] = &[
     ("glommio::", &["rt"]),
     ("io_uring::", &["rt"]),
@@ -38,7 +39,8 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("tokio::net", &["http", "cli"]),
     ("std::net::Tcp", &["rt", "client", "cli"]),
     ("std::fs", &["rt", "cli", "config"]),
-    // Recovery decodes on several threads and joins them in order: the outcome does not depend on their timing.
+    // `storage` is listed because recovery decodes on several threads. Recovery joins the threads in order, so its
+    // result does not depend on their timing.
     ("std::thread", &["rt", "client", "server", "http", "cli", "storage"]),
     ("std::env", &["rt", "cli", "config", "main"]),
     ("Instant::now", &["rt", "client", "cli"]),
@@ -80,7 +82,7 @@ fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// The top-level module, the path relative to `src` and the text of every source file.
+/// Returns a tuple for each source file: its top-level module, its path relative to `src`, and its text.
 fn source_files() -> Vec<(String, String, String)> {
     let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let mut files = Vec::new();
@@ -151,7 +153,8 @@ fn unsafe_stays_in_listed_modules() {
     assert!(violations.is_empty(), "\n{}", violations.join("\n"));
 }
 
-/// Operators filter by target. The default target is the module path, which changes when code moves.
+/// Operators filter log messages by target, so each message must name its target explicitly. The default target is the
+/// module path, which changes when code moves.
 #[test]
 fn log_messages_have_a_documented_target() {
     let guide = include_str!("../src/guide/monitoring.md");
@@ -172,7 +175,8 @@ fn log_messages_have_a_documented_target() {
 
 #[test]
 fn files_are_of_readable_length() {
-    // Split a longer file by topic. Comments do not count, so that the limit never discourages documentation.
+    // If a file exceeds this limit, split it by topic. Comment lines do not count, so that the limit never discourages
+    // documentation.
     const LINES_MAX: usize = 900;
     let long: Vec<_> = source_files()
         .into_iter()

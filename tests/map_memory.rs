@@ -1,6 +1,7 @@
-//! Checks that the versioned map frees all its memory. A pin keeps an old version of the map alive. In one run the pins
-//! are dropped before the map's writer, and in another run after it, on another thread. This is a separate test binary,
-//! because its allocator counts every byte of the process.
+//! Checks that the versioned map frees all its memory. A pin keeps an old version of the map alive. One run drops the
+//! pins before it drops the map's heap. Another run drops the heap first, and then drops the pins on another thread.
+//!
+//! This is a separate test binary, because its allocator counts every byte of the process.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::collections::VecDeque;
@@ -14,7 +15,7 @@ struct Counting;
 
 static HELD: AtomicIsize = AtomicIsize::new(0);
 
-// SAFETY: only counts, and forwards every call to the system allocator.
+// SAFETY: this allocator only counts bytes, and forwards every call to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         HELD.fetch_add(layout.size() as isize, Ordering::SeqCst);
@@ -24,7 +25,8 @@ unsafe impl GlobalAlloc for Counting {
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         HELD.fetch_sub(layout.size() as isize, Ordering::SeqCst);
-        // SAFETY: as the caller promises.
+        // SAFETY: the caller guarantees that `block` came from this allocator with this `layout`. This allocator gets
+        // all its blocks from `System`.
         unsafe { System.dealloc(block, layout) }
     }
 }

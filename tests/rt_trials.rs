@@ -1,7 +1,8 @@
 //! Stress tests of the runtime. They exercise the suspected bugs of glommio 0.9.0 with our workarounds in place.
 //!
-//! Each trial prints its measurements (`cargo test --test rt_trials -- --nocapture`). They run one at a time and take
-//! about half a minute in total. `ZOO_TRIAL_SECONDS=3600` sets the duration of each long trial.
+//! Each stress test (trial) prints its measurements (`cargo test --test rt_trials -- --nocapture`). The trials run one
+//! at a time and take about half a minute in total. To change the duration of each long trial, set `ZOO_TRIAL_SECONDS`,
+//! for example to 3600.
 //!
 //! A lost wake-up shows as a stall. Each executor has a periodic timer, the ticker, which would end the stall and hide
 //! the bug. The trials therefore set its period to an hour. They depend only on progress, not on the speed of the
@@ -103,7 +104,7 @@ impl Random {
     }
 }
 
-/// One stage's progress: messages, and the longest time without one.
+/// The progress of one stage: its number of messages, and the longest time without a message.
 #[derive(Default)]
 struct Progress {
     messages: AtomicU64,
@@ -119,7 +120,7 @@ impl Progress {
     }
 }
 
-/// Waits for `length`, and panics if a stage stalls.
+/// Monitors the stages for the duration `length`. Panics if a stage makes no progress for `STANDSTILL`.
 fn watch_progress(stages: &[(&str, Arc<Progress>)], length: Duration) {
     let start = Instant::now();
     let mut seen: Vec<(u64, Instant)> = stages.iter().map(|_| (0, start)).collect();
@@ -148,8 +149,9 @@ fn print_progress(stages: &[(&str, Arc<Progress>)], length: Duration) {
 
 // ---- 1: the lost wake-up ----
 
-/// Bursts travel around a ring: a plain thread, executor A, executor B, and back to the thread. All three sleep after
-/// every burst, so each burst can lose a wake-up. Meanwhile A and B also exchange single messages.
+/// Bursts of messages travel in a cycle: from a plain thread to executor A, then to executor B, and back to the thread.
+/// All three sleep after every burst, so each burst is a chance for a lost wake-up. Meanwhile A and B also exchange
+/// single messages.
 fn lost_wake_up(title: &str, with_load: bool, with_sockets: bool, length: Duration) {
     let load = with_load.then(Load::on_every_core);
     let stop = Arc::new(AtomicBool::new(false));
@@ -214,7 +216,7 @@ fn lost_wake_up(title: &str, with_load: bool, with_sockets: bool, length: Durati
         let (mut sent, mut received) = (0_u64, 0_u64);
         let mut last = Instant::now();
         while !stopped.load(Ordering::Relaxed) {
-            // Mostly small bursts, some that fill every inbox on the way.
+            // Most bursts are small, but some are large enough to fill every inbox that they pass through.
             let burst = if random.below(20) == 0 { 1 + random.below(3000) } else { 1 + random.below(8) };
             for _ in 0..burst {
                 to_a.send_blocking(sent).expect("A is alive");
@@ -243,7 +245,8 @@ fn lost_wake_up(title: &str, with_load: bool, with_sockets: bool, length: Durati
                     let mut echo = vec![0; bytes.len()];
                     match stream.write_all(&bytes).and_then(|()| stream.read_exact(&mut echo)) {
                         Ok(()) => assert!(echo == bytes),
-                        // The executors stop at once on request, which closes their connections.
+                        // An error is expected after the stop request: the executors stop at once and close their
+                        // connections.
                         Err(_) if stopped.load(Ordering::Relaxed) => break,
                         Err(error) => panic!("no echo: {error}"),
                     }
@@ -301,8 +304,8 @@ async fn serve(listener: Listener) {
     }
 }
 
-/// Starts two shards and an acceptor that gives seven of eight connections to the first. They stop when the stop inbox
-/// closes.
+/// Starts two shards and an acceptor. The acceptor gives seven of every eight connections to the first shard. All three
+/// stop when the returned sender is dropped.
 fn start_shards(listener: Listener, options: &Options) -> (Sender<()>, Vec<JoinHandle>) {
     let mut shards = Vec::new();
     let mut senders: Vec<Sender<Accepted>> = Vec::new();
@@ -329,7 +332,8 @@ fn start_shards(listener: Listener, options: &Options) -> (Sender<()>, Vec<JoinH
                 }
             }
         });
-        // When this returns, the accepting task and its senders are dropped, which ends the shards.
+        // Wait until `stop` is dropped. The acceptor then ends and drops the accepting task with its senders. Without
+        // senders, the shards end too.
         stopped.recv_many(&mut Vec::new(), 1).await.expect_err("nothing is sent, only dropped");
     }));
     (stop, shards)
@@ -397,7 +401,8 @@ fn thousands_of_connections_arrive_unevenly_and_idle_cheaply() {
     let count = usize::try_from(files.saturating_sub(200) / 2).unwrap_or(usize::MAX).min(10_000);
     let listener = listen();
     let addr = listener.local_addr();
-    // Use the production ticker, because it is part of the idle cost.
+    // Use the default options, so that the executors' periodic timers fire as often as in production. These timers use
+    // CPU time even when the connections are idle.
     let (stop, executors) = start_shards(listener, &Options::default());
     let resident = resident_bytes();
 
@@ -704,7 +709,8 @@ fn a_lone_durable_write_is_measured() {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
     let mut disk = Ring::open(folder.path(), &ring::Options::default()).expect("opens");
     let file = disk.create("log", (ROUNDS * BLOCK) as u64).expect("created");
-    // The first pass fills the file, and the second measures direct writes.
+    // The first pass only fills the file. The second pass measures writes that this thread submits itself, without a
+    // log thread.
     let mut alone_times = Vec::new();
     for pass in 0..2 {
         for round in 0..ROUNDS {

@@ -37,7 +37,7 @@ impl Random {
     }
 }
 
-/// Small but complete inputs: a segment with two frames, and a snapshot with sessions, lists and znodes.
+/// Small but complete inputs: a segment with two frames, and a snapshot with sessions, ACLs and znodes.
 fn seeds() -> Vec<Vec<u8>> {
     let disk = SimDisk::new(1);
     let mut options = DurableTreeOptions::new(9);
@@ -75,7 +75,7 @@ fn seeds() -> Vec<Vec<u8>> {
 fn mutate(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], random: &mut Random) {
     for _ in 0..1 + random.draw(4) {
         let len = bytes.len();
-        // Most fields are at the beginning of a block.
+        // Prefer offsets near the start of a block, because most fields are stored there.
         let at = match random.draw(3) {
             0 => random.draw(len),
             _ => (random.draw(len / BLOCK_LEN + 1) * BLOCK_LEN + random.draw(120)).min(len.saturating_sub(1)),
@@ -175,9 +175,9 @@ fn arbitrary_bytes_never_make_a_reader_panic() {
     assert!(count < 1000 || answers.len() > 100, "mutants cover too few cases: {}", answers.len());
 }
 
-/// The test suite does not run the coverage-guided fuzzer (`tests/fuzz/run`). This test runs the fuzz targets on their
-/// seed inputs instead, both unchanged and with a few bytes changed. It fails if a target no longer matches the file
-/// formats.
+/// Runs the fuzz targets on their seed inputs, first unchanged and then with a few bits flipped. This detects a target
+/// that no longer matches the file formats. The test is needed because the test suite does not run the coverage-guided
+/// fuzzer (`tests/fuzz/run`).
 #[test]
 fn the_targets_of_guided_fuzzing_run() {
     type Target = fn(&[u8]) -> u64;

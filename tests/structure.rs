@@ -32,7 +32,7 @@ fn sources() -> BTreeMap<Module, String> {
     found
 }
 
-/// The first line and the number of lines of each function.
+/// Returns a pair for each function in `text`: the function's first line, and its length in lines.
 fn functions(text: &str) -> Vec<(&str, usize)> {
     let lines: Vec<&str> = text.lines().collect();
     let indent = |line: &str| line.len() - line.trim_start().len();
@@ -78,7 +78,8 @@ fn imports(text: &str) -> Vec<String> {
     trees.flat_map(|rest| expand(rest.split(';').next().unwrap_or_default())).collect()
 }
 
-/// The file that defines what `module` imports as `path`, following re-exports. `None` for other crates.
+/// Finds the file that defines the item that `module` imports as `path`. Follows re-exports. Returns `None` if the item
+/// is from another crate.
 fn resolve(all: &BTreeMap<Module, Vec<String>>, module: &[String], path: &str) -> Option<Module> {
     let mut found = module.to_vec();
     for (index, name) in path.split(" as ").next()?.split("::").enumerate() {
@@ -100,7 +101,7 @@ fn resolve(all: &BTreeMap<Module, Vec<String>>, module: &[String], path: &str) -
     Some(found)
 }
 
-/// The modules that import themselves through others. A module and its submodules may use each other.
+/// Returns the modules that are part of an import cycle. Imports between a module and its own submodules do not count.
 fn in_circles(all: &BTreeMap<Module, Vec<String>>) -> Vec<String> {
     let used_by = |module: &Module| -> Vec<Module> {
         let used = all[module].iter().filter_map(|path| resolve(all, module, path));

@@ -18,7 +18,8 @@ const ZNODES: usize = 60_000;
 const BATCH: usize = 32;
 const VERSIONS_ALIVE: usize = 4;
 
-/// Counts the allocated bytes, including allocator overhead (glibc: 8 bytes per block, rounded up to 16).
+/// An allocator that counts the allocated bytes, including overhead. As in glibc, each block takes 8 extra bytes, and
+/// its total size is rounded up to a multiple of 16.
 struct Counting;
 
 static HELD: AtomicUsize = AtomicUsize::new(0);
@@ -27,7 +28,7 @@ fn cost(layout: Layout) -> usize {
     ((layout.size() + 8).next_multiple_of(16)).max(32)
 }
 
-// SAFETY: only counts, and forwards every call to the system allocator.
+// SAFETY: this allocator forwards every call to the system allocator. Apart from that, it only counts bytes.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         HELD.fetch_add(cost(layout), Ordering::Relaxed);
@@ -37,7 +38,8 @@ unsafe impl GlobalAlloc for Counting {
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         HELD.fetch_sub(cost(layout), Ordering::Relaxed);
-        // SAFETY: as the caller promises.
+        // SAFETY: the caller guarantees that `block` came from this allocator with this `layout`. This allocator gets
+        // all its blocks from `System`.
         unsafe { System.dealloc(block, layout) }
     }
 }
@@ -59,7 +61,8 @@ fn create(tree: &mut Tree, zxid: usize, path: &str) {
     assert_eq!(applied.err, ErrorCode::OK, "{path}");
 }
 
-/// The bytes per znode besides path and data, if each parent has `siblings` children.
+/// Returns the memory per znode in bytes, excluding its path and data, for a tree in which each parent has `siblings`
+/// children.
 fn bytes_a_znode(siblings: usize) -> usize {
     let mut tree = Tree::new(Options { hash_seed: 1, ..Options::default() });
     for parent in 0..ZNODES / siblings {
@@ -86,7 +89,8 @@ fn bytes_a_znode(siblings: usize) -> usize {
 
 #[test]
 fn a_znode_takes_at_most_300_bytes_beside_path_and_data() {
-    // Run the cases sequentially in one test, because another thread's memory would be counted too.
+    // Run the cases one after another in a single test. Separate tests would run in parallel, and each would also count
+    // the memory of the others.
     for siblings in [ZNODES, 100, 1] {
         let bytes = bytes_a_znode(siblings);
         println!("{siblings} children a parent: {bytes} bytes a znode");

@@ -1,5 +1,6 @@
-//! Seeded mutation of client input. For arbitrary bytes, the server must respond validly or close the connection, and
-//! its log must replay to the same tree. `tests/fuzz/run` does the same for longer, guided by coverage.
+//! Fuzzes the server with client input that is mutated at random from a seed. For arbitrary bytes, the server must
+//! respond validly or close the connection. Replaying its log must produce the same tree as the one in its memory.
+//! `tests/fuzz/run` runs a longer, coverage-guided version of this test.
 //!
 //! A failing seed is printed. `WIRE_FUZZ_SEED=<n>` runs only that seed, and `WIRE_FUZZ_EXECUTIONS=<n>` sets the number
 //! of runs.
@@ -48,7 +49,7 @@ fn mutate(script: &mut Vec<u8>, seeds: &[(String, Vec<u8>)], random: &mut Random
         let starts = steps(script);
         let cut = starts[random.draw(starts.len())];
         match random.draw(8) {
-            // Splice in one step of another script, or its whole tail.
+            // Insert up to three consecutive steps from a random seed script.
             0 | 1 => {
                 let donor = &seeds[random.draw(seeds.len())].1;
                 let donor_starts = steps(donor);

@@ -28,7 +28,7 @@ pub(crate) struct Args {
     kind: Kind,
     #[arg(long, default_value_t = 32)]
     connections: usize,
-    /// Requests per burst and connection.
+    /// The number of requests that each connection sends in one burst.
     #[arg(long, default_value_t = 32)]
     outstanding: usize,
     #[arg(long, default_value_t = 20)]
@@ -107,7 +107,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Reads `count` responses and checks their error codes.
+    /// Reads `count` responses. Fails if a response has an error code other than `OK` or `may`.
     fn answers(&mut self, count: usize, may: ErrorCode) -> io::Result<()> {
         self.frames(count, |frame| {
             let header = ReplyHeader::decode(&mut Reader::new(frame)).map_err(io::Error::other)?;

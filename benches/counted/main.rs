@@ -34,7 +34,7 @@ fn count(len: usize) {
     BYTES.fetch_add(len as u64, Ordering::Relaxed);
 }
 
-// SAFETY: only counts, and forwards every call to the system allocator.
+// SAFETY: this allocator only updates counters and forwards every call to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size());
@@ -50,7 +50,7 @@ unsafe impl GlobalAlloc for Counting {
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, len: usize) -> *mut u8 {
         count(len.saturating_sub(layout.size()));
-        // SAFETY: as the caller promises.
+        // SAFETY: the arguments are passed on unchanged, and the caller guarantees that they are valid for `realloc`.
         unsafe { System.realloc(block, layout, len) }
     }
 
@@ -90,7 +90,8 @@ enum What {
         #[arg(long)]
         turns: usize,
     },
-    /// Sends bursts of requests to a server. Prints `ready` and `done`, and waits for a line of input at each.
+    /// Sends bursts of requests to a server. Prints `ready` after the warm-up and `done` after the last burst. Each
+    /// time, it then waits for a line of input.
     Load(load::Args),
 }
 
@@ -132,7 +133,8 @@ fn writes(batch: usize) -> Box<dyn FnMut()> {
     })
 }
 
-/// Encodes the event for one watcher, and sets the watch again if it was one-shot.
+/// Returns a workload that fires a watch and encodes the event for one watcher. The workload then sets the watch again
+/// if it is a one-shot watch.
 fn watches(kind: WatchKind) -> Box<dyn FnMut()> {
     let mut watches = Watches::new(kind, ZNODES, 1);
     Box::new(move || watches.fire_and_renew())
@@ -176,7 +178,8 @@ fn main() {
         What::List => WORKS.iter().for_each(|work| println!("{} {}", work.name, work.requests)),
         What::Turns { work: name, turns } => {
             let mut turn = (work(&name).make)();
-            // Warm up outside `counted_turns`. The compiler must not merge the two loops.
+            // Warm up outside `counted_turns`, which callgrind measures. The compiler must not merge this loop with the
+            // loop in that function.
             (0..WARM_UP).for_each(|_| turn());
             counted_turns(&mut *turn, turns);
         }

@@ -37,9 +37,9 @@ impl Log {
         self.file.sync_data()
     }
 
-    /// Moves the writes to a dedicated thread, as in a server whose log must not block reads. The caller waits for each
-    /// write, so a write wakes the log thread once and the caller once. The log thread ends when the returned closure
-    /// is dropped.
+    /// Moves the writes to a dedicated log thread, as in a server whose log must not block reads. The returned closure
+    /// requests one write and waits for it. So each write causes two wake-ups: one of the log thread and one of the
+    /// caller. The log thread ends when the closure is dropped.
     pub(crate) fn apart(mut self) -> io::Result<impl FnMut() -> io::Result<()> + Send> {
         let (ask, asked) = mpsc::channel::<()>();
         let (tell, told) = mpsc::channel();

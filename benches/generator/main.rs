@@ -35,7 +35,8 @@ struct Args {
     /// Seconds per round, after one second of warm-up.
     #[arg(long, default_value_t = 3)]
     seconds: u64,
-    /// Only runs the responder, on any core. Prints its address, and exits when standard input is closed.
+    /// Runs only the responder, without pinning it to a core. The responder prints its address, and exits when standard
+    /// input is closed.
     #[arg(long)]
     serve: bool,
     /// With `--serve`: syncs each write to this file, in the simplest possible way, before responding.
@@ -111,7 +112,7 @@ fn serve(log: Option<&Path>, is_apart: bool) -> ExitCode {
     }
 }
 
-/// Returns the requests per second, and per second of the generator's CPU time.
+/// Returns two rates: requests per second of wall time, and requests per second of the generator's CPU time.
 fn measure(
     ours: usize,
     theirs: usize,
@@ -129,7 +130,8 @@ fn measure(
         .args(["--outstanding", &outstanding.to_string(), "--json"])
         .arg(&json)
         .stdout(Stdio::null());
-    // A child process starts on the core of the thread that spawns it.
+    // Start the load generator from a thread that is pinned to the core `ours`. A child process starts on the core of
+    // the thread that spawns it.
     let done = spawn_thread("spawner", Some(ours), move || command.status()).map_err(|error| error.to_string())?;
     let status = done.join().expect("the spawner ends").map_err(|error| error.to_string())?;
     if !status.success() {

@@ -34,13 +34,14 @@ const LISTENER: usize = usize::MAX;
 pub(crate) struct Character {
     /// Bytes of data in each znode.
     pub(crate) data_len: usize,
-    /// Pauses once: the delay after the first getData, and the length of the pause.
+    /// Makes the responder pause once. The first value is the time from the first getData to the pause. The second is
+    /// the length of the pause.
     pub(crate) pause: Option<(Duration, Duration)>,
     /// Answers every n-th request with NODEEXISTS.
     pub(crate) error_each: u64,
     /// Answers every n-th request with another key's data.
     pub(crate) wrong_each: u64,
-    /// Answers the n-th request as if it were the next one.
+    /// Answers the n-th request with the wrong xid: the request's xid plus one.
     pub(crate) out_of_turn_at: u64,
     /// Closes the connection instead of answering the n-th request.
     pub(crate) close_at: u64,
@@ -251,7 +252,7 @@ impl Replies {
             && began.elapsed() >= after
         {
             self.has_paused = true;
-            // This sleep is the configured pause, not synchronization.
+            // This sleep implements the configured pause. It is not a way to wait for another thread.
             thread::sleep(pause);
         }
     }

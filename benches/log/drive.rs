@@ -1,10 +1,12 @@
 //! Drives the real log core and io_uring on a real folder. The batches are sized so that each log frame has an exact
 //! length. `fio-profiles/run` compares the results with fio's writes of that length.
 //!
-//! The loop is that of `server/log_thread.rs` (take, step, wait, complete, report), but the replica's work runs on the
-//! same thread. As in a loaded server, the next batch is built while a frame is being written, and waits in the core's
-//! queue. If no batches are submitted ahead, the loop models a single writer that waits for each response before it
-//! writes again.
+//! The benchmark runs the same loop as `server/log_thread.rs`: take commands, step the log core, wait for the disk,
+//! pass on completions, and report. Unlike a server, it also does the replica's work on that thread. As in a loaded
+//! server, the next batch is built while a frame is being written. That batch then waits in the log core's queue.
+//!
+//! With `Plan::ahead` set to 0, a batch is submitted only after the previous one is durable. This models a single
+//! writer that waits for each response before it writes again.
 
 use std::fs;
 use std::path::Path;
@@ -63,7 +65,7 @@ impl Log {
         }
     }
 
-    /// How its writes are made durable.
+    /// How writes to this log are made durable.
     pub(crate) fn durability(&self) -> Durability {
         self.disk.durability()
     }
@@ -98,8 +100,8 @@ impl Log {
         self.core.take_spare_buffer().map_or_else(BatchBuilder::new, BatchBuilder::reuse)
     }
 
-    /// Submits a batch to the core. On return the write has started, unless another frame is in flight. It may already
-    /// be durable.
+    /// Submits a batch to the log core. When this function returns, the write of the batch has started, unless another
+    /// frame is still in flight. The batch may even be durable already.
     pub(crate) fn append(&mut self, batch: Batch) {
         self.under_way.push(batch.last());
         self.core.handle(Command::Append(batch));
@@ -111,7 +113,7 @@ impl Log {
         self.under_way.len()
     }
 
-    /// Waits until fewer batches are pending, if any are.
+    /// Waits until at least one pending batch has completed. Returns at once if no batch is pending.
     pub(crate) fn wait(&mut self) {
         let before = self.pending();
         while before > 0 && self.pending() == before {
@@ -124,8 +126,8 @@ impl Log {
         }
     }
 
-    /// Waits until the log core reports that its segments are zero-filled. A period without disk completions would not
-    /// prove this, because the final sync may just be slow.
+    /// Waits until the log core reports that its segments are zero-filled. It is not enough to wait until the disk
+    /// seems quiet, because the final sync may just be slow.
     pub(crate) fn settle(&mut self) {
         while !self.core.is_prepared() {
             self.step();
@@ -236,7 +238,8 @@ impl SnapshotSource for Filler {
 /// The maximum number of record bytes in a frame of this length.
 pub(crate) fn records_len_of(frame_len: usize) -> usize {
     assert!(frame_len.is_multiple_of(BLOCK_LEN), "a frame of {frame_len} bytes");
-    // A frame is only slightly longer than its records, apart from the table of sector CRCs.
+    // Besides its records, a frame holds a header and a table of sector CRCs. Use binary search to find the largest
+    // number of record bytes that fits.
     let (mut low, mut high) = (1, frame_len - FRAME_HEADER_LEN);
     while low < high {
         let middle = (low + high).div_ceil(2);
@@ -257,9 +260,10 @@ pub(crate) struct Measured {
 /// What to append, and how.
 #[derive(Clone, Copy)]
 pub(crate) struct Plan {
-    /// Bytes of a frame.
+    /// The length of each frame, in bytes.
     pub(crate) frame_len: usize,
-    /// How many batches are submitted before the previous one is durable.
+    /// The number of batches that may be submitted while an earlier batch is not yet durable. With 0, each batch waits
+    /// until the previous one is durable.
     pub(crate) ahead: usize,
     /// The number of warm-up frames.
     pub(crate) warm_up: usize,
@@ -267,14 +271,15 @@ pub(crate) struct Plan {
     pub(crate) time: Duration,
     /// The maximum number of frames.
     pub(crate) frames_max: usize,
-    /// The length of the snapshots that are written concurrently, one after another.
+    /// If set, snapshots of this length are written during the measurement, one after another.
     pub(crate) snapshots: Option<u64>,
 }
 
 /// Appends frames of one length, each as soon as the one before is durable.
 ///
-/// In a server, the replica builds batches on its own core. If batches are submitted ahead, building overlaps with disk
-/// writes and delays nothing. With a single writer, the build time is part of the result.
+/// In a server, the replica builds batches on its own core, while the disk writes. So if `ahead` is above 0, building a
+/// batch adds no delay to the result. If `ahead` is 0, which models a single writer, the result includes the build
+/// time.
 pub(crate) fn measure(log: &mut Log, plan: Plan) -> Measured {
     let Plan { frame_len, ahead, warm_up, time, frames_max, snapshots } = plan;
     let mut gaps = Vec::with_capacity(1 << 16);

@@ -39,7 +39,7 @@ enum Work {
         /// An empty or new folder. It is not cleaned up afterwards.
         #[arg(long)]
         folder: PathBuf,
-        /// Bytes of a frame, a multiple of 4096.
+        /// The size of a frame in bytes, a multiple of 4096.
         #[arg(long, default_value_t = 4096)]
         frame: usize,
         /// The duration, excluding the warm-up.
@@ -87,8 +87,9 @@ fn main() {
     }
     let work = Args::parse().work;
     let (Work::Append { folder, .. } | Work::Read { folder, .. }) = &work;
-    // Like the server's log thread, run on the core that handles the disk's interrupts, if only one does. Otherwise
-    // each completion must wake another core, and the kernel does not migrate a real-time thread.
+    // If a single core handles the disk's interrupts, run on that core, as the server's log thread does. On any other
+    // core, each completion would cost an extra wake-up. The kernel does not migrate a real-time thread to avoid that
+    // cost.
     let core = core_of_disk(folder);
     spawn_thread("zoo-log", core, move || run(work)).expect("the thread starts").join().expect("no panic");
 }
@@ -175,7 +176,7 @@ fn criterion() {
     let scratch = tempfile::tempdir_in(concat!(env!("CARGO_MANIFEST_DIR"), "/target")).expect("a scratch folder");
     for records in [1, 10, 100, 1_000, 5_000] {
         let mut log = Log::begin(&scratch.path().join(records.to_string()), None, Options::default());
-        // Start with a short frame, because a long one would keep the log from zero-filling its segments.
+        // Start with a short frame. After a long frame, the log would stop zero-filling its segments.
         let first = log.batch_of_records(1);
         log.append(first);
         log.wait();

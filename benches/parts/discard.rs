@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use zoo_server::storage::disk::{Completion, Disk, DiskError, FileEntry, FileId, NameOperation, Operation, Took};
 
-/// See the module documentation. The next `wait` returns the completions.
+/// A disk that keeps only the lengths of its files. Submitted operations complete at once, and the next call to `wait`
+/// returns their completions.
 #[derive(Default)]
 pub struct Discard {
     files: BTreeMap<String, (FileId, u64)>,

@@ -1,5 +1,6 @@
-//! The server's pure components, assembled as in the server but without sockets, disks and clocks. The benchmarks time
-//! them, and `counts` counts their work. Each target uses only some of them.
+//! The server's pure components, assembled as in the server but without sockets, disks and clocks. The benchmarks
+//! measure the speed of these components, and the `counts` target counts the work that they do. Each target uses only
+//! some of the components.
 #![allow(dead_code, unreachable_pub, reason = "each bench target takes the parts that it needs")]
 
 pub mod discard;
@@ -28,7 +29,7 @@ pub fn path(n: usize) -> String {
     format!("/services/app-{:04}/node-{n:010}", n / FAN_OUT)
 }
 
-/// A fixed sequence of pseudo-random numbers below `bound`.
+/// A generator of pseudo-random numbers. The same seed always gives the same sequence.
 pub struct Numbers(u64);
 
 impl Numbers {
@@ -44,7 +45,8 @@ impl Numbers {
     }
 }
 
-/// Generates, in order, the transactions that create `znodes` znodes of [`DATA_LEN`] bytes and their ancestors.
+/// Generates the transactions that create `znodes` znodes, each with [`DATA_LEN`] bytes of data. Also generates the
+/// transactions that create their ancestors. Passes all transactions to `each` in zxid order.
 pub fn creations(znodes: usize, mut each: impl FnMut(&TxnHeader, &Txn<'_>)) {
     let mut zxid = Zxid::ZERO;
     let mut create = |path: &str, data: &[u8], parent_cversion: usize| {
@@ -69,7 +71,7 @@ pub fn creations(znodes: usize, mut each: impl FnMut(&TxnHeader, &Txn<'_>)) {
     }
 }
 
-/// A tree with `znodes` znodes plus their ancestors, and the zxid of the last creation.
+/// Builds a tree that has `znodes` znodes plus their ancestors. Returns the tree and the zxid of the last creation.
 pub fn tree_of(znodes: usize) -> (Tree, Zxid) {
     let mut tree = Tree::new(tree::Options::default());
     let mut changes = Vec::new();

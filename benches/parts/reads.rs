@@ -18,7 +18,8 @@ use super::{Numbers, path, tree_of};
 /// A shard sends a connection's responses once it has produced this many bytes of them.
 const OUT_LEN: usize = 64 << 10;
 
-/// Consecutive request frames of one kind for random znodes, and the state to answer them from.
+/// A read workload. It holds request frames that apply one operation to random znodes, and the state that is needed to
+/// answer them.
 pub struct Reads {
     version: Version,
     watches: WatchTable,
@@ -64,7 +65,7 @@ impl Reads {
     }
 }
 
-/// A request that has a path and asks for no watch.
+/// Appends a request for `path` to `out`. The request sets no watch.
 fn put_request(out: &mut Vec<u8>, xid: Xid, op: OpCode, path: &str) {
     put_frame(out, |out| {
         RequestHeader { xid, op }.encode(out);
@@ -83,7 +84,8 @@ pub struct Watches {
 }
 
 impl Watches {
-    /// Sets `watchers` watches on each of `paths` paths. Recursive watches are set on the parents.
+    /// Creates a watch table for `paths` different paths, with `watchers` watchers per path. A recursive watch is set
+    /// on the path's parent.
     pub fn new(kind: WatchKind, paths: usize, watchers: usize) -> Self {
         let mut watches = Self {
             table: WatchTable::new(3),
@@ -111,7 +113,7 @@ impl Watches {
         }
     }
 
-    /// The next path's number.
+    /// Advances to the next path and returns its index. The first path follows the last one.
     pub fn next(&mut self) -> usize {
         self.at = if self.at + 1 == self.paths.len() { 0 } else { self.at + 1 };
         self.at

@@ -162,7 +162,7 @@ impl Writes {
         }
     }
 
-    /// Durable writes to the log so far, and their bytes.
+    /// The number of durable writes to the log so far, and their total size in bytes.
     pub fn appends(&self) -> (u64, u64) {
         (self.disk.appends, self.disk.bytes)
     }

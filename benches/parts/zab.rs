@@ -52,7 +52,7 @@ pub struct Traffic {
     pub bytes: u64,
 }
 
-/// See the module documentation.
+/// A leader and two followers in one process. See the module documentation.
 pub struct Ensemble {
     leader: Leader,
     history: History,

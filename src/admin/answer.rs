@@ -65,8 +65,8 @@ pub fn answer_not_allowed(word: Word) -> String {
     format!("{} is not executed because it is not in the whitelist.\n", word.name())
 }
 
-/// The response while the server is not serving requests. `gtmk` and `stmk` work even then, and read the trace mask
-/// from [`Status`].
+/// Returns the response to a four-letter command while the server is not serving requests. `gtmk` and `stmk` still work
+/// in that state, and read the trace mask from [`Status`].
 pub fn answer_not_serving(word: Word, status: &Status) -> String {
     match word {
         Word::Ruok | Word::Envi | Word::Gtmk | Word::Stmk | Word::TelnetClose => answer(word, status),

@@ -78,8 +78,8 @@ commands! {
 
 impl Command {
     /// Whether the command fails with [`NOT_SERVING`] on a member without a leader. Unlike in Apache, `restore` works
-    /// without a leader. This is needed to restore an ensemble member by member, because the members that are restored
-    /// last have no leader by then.
+    /// without a leader. This is needed because an ensemble is restored one member at a time. The last members have no
+    /// leader by the time they are restored.
     pub const fn needs_serving(self) -> bool {
         !matches!(
             self,

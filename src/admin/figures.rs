@@ -40,7 +40,7 @@ names! {
         TlsHandshakes = "outstanding_tls_handshake",
         /// Transactions sent to the log.
         SyncProcessorQueued = "sync_processor_request_queued",
-        /// Syncs of the log that took longer than `fsync.warningthresholdms`.
+        /// The number of log syncs that took longer than `fsync.warningthresholdms`.
         SlowSyncs = "fsync_threshold_exceed_count",
         /// Transactions whose recorded digest differed from the digest of this server's tree.
         DigestMismatches = "digest_mismatches_count",
@@ -52,9 +52,9 @@ names! {
         TlsHandshakesExceeded = "tls_handshake_exceeded",
         /// Failed TLS handshakes.
         UnsuccessfulHandshakes = "unsuccessful_handshake",
-        /// Failures that shut down the server.
+        /// The number of failures that caused the server to shut down.
         UnrecoverableErrors = "unrecoverable_error_count",
-        /// Responses for connections that were already closed.
+        /// The number of responses that were dropped because their connection was already closed or closing.
         StaleReplies = "stale_replies",
         /// TLS connections closed because the server was not serving.
         ClosedNotServing = "cnxn_closed_without_zk_server_running",
@@ -62,7 +62,7 @@ names! {
         ChangesQueued = "outstanding_changes_queued",
         /// How many of the changes counted by `ChangesQueued` are no longer waiting to be committed.
         ChangesRemoved = "outstanding_changes_removed",
-        /// Learners that the leader synchronized by sending the missing records.
+        /// How many times the leader synchronized a learner by sending it the missing records.
         DiffSyncs = "diff_count",
         /// Learners that the leader synchronized by sending a snapshot.
         SnapSyncs = "snap_count",
@@ -72,7 +72,7 @@ names! {
         Proposals = "proposal_count",
         /// Transactions that a learner received.
         ProposalsReceived = "learner_proposal_received_count",
-        /// Transactions whose commit a learner received.
+        /// The number of transactions for which a learner has received a commit.
         CommitsReceived = "learner_commit_received_count",
         /// `addauth ensemble` requests that gave this ensemble's name (`EnsembleAuthenticationProvider`).
         EnsembleNamed = "ensemble_auth_success",
@@ -94,7 +94,7 @@ names! {
 }
 
 names! {
-    /// Summaries, reported as average, minimum, maximum, count and sum.
+    /// The summary metrics. Each is reported as an average, a minimum, a maximum, a count and a sum.
     Measure {
         /// The duration of one sync of the log, in microseconds.
         SyncTime = "fsynctime",
@@ -176,7 +176,7 @@ impl Measure {
 names! {
     /// Latencies in microseconds, reported as summaries with percentiles.
     Latency {
-        /// A read, from its arrival to its answer.
+        /// The time from the arrival of a read request until its response.
         Read = "readlatency",
         /// A write, from its arrival to its answer.
         Update = "updatelatency",
@@ -313,7 +313,7 @@ impl Figures {
         }
     }
 
-    /// Resets all values (`srst`). The metrics stay declared.
+    /// Resets all values (`srst`). A metric that was reported before the reset is still reported afterwards.
     pub fn reset(&mut self) {
         self.counters.iter_mut().flatten().for_each(|count| *count = 0);
         self.measures.iter_mut().flatten().for_each(|values| *values = Distribution::default());

@@ -132,7 +132,7 @@ impl Role {
 /// The health of one server. A field is `None` if it is unknown or does not apply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Health {
-    /// Whether it serves clients.
+    /// The server's state, which shows whether it serves clients.
     pub state: State,
     /// The server's role. `None` until the server has synchronized.
     pub role: Option<Role>,
@@ -140,7 +140,7 @@ pub struct Health {
     pub id: Option<ServerId>,
     /// The id of the server's leader.
     pub leader: Option<ServerId>,
-    /// The last transaction that its clients can see.
+    /// The last transaction that the server's clients can see.
     pub zxid: Option<Zxid>,
     /// The number of voters in the server's configuration.
     pub voters: Option<u64>,

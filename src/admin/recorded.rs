@@ -9,7 +9,7 @@ use crate::latency::{Operations, Stages};
 pub struct Recorded {
     /// Counters, summaries and latencies.
     pub figures: Figures,
-    /// Metrics per namespace and per learner, without quotas.
+    /// Metrics per namespace and per learner. The `quotas` field is left empty here.
     pub keyed: Keyed,
     /// Latencies by operation.
     pub operations: Operations,

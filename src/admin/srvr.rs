@@ -36,7 +36,8 @@ impl<'a> Srvr<'a> {
     }
 }
 
-/// The rest of the first line that starts with `label`, in the output of a four-letter command.
+/// Finds the first line that starts with `label`, and returns the rest of that line. `text` is the output of a
+/// four-letter command.
 pub fn field<'a>(text: &'a str, label: &str) -> Option<&'a str> {
     text.lines().find_map(|line| line.strip_prefix(label))
 }

@@ -247,7 +247,7 @@ pub struct LeaderStatus {
     /// The number of `sync` requests that are not answered yet.
     pub pending_syncs: u64,
 
-    /// Time as leader, milliseconds.
+    /// How long this server has been the leader, in milliseconds.
     pub uptime_ms: u64,
     /// The sizes of the last, the smallest and the largest proposal, in bytes. `None` before the first proposal.
     pub proposal_size: Option<[u64; 3]>,
@@ -325,7 +325,7 @@ pub struct SessionStatus {
     pub ephemerals: BTreeMap<SessionId, BTreeSet<String>>,
 }
 
-/// The data for `mntr` in addition to [`ServerStatus`].
+/// The data that `mntr` needs in addition to [`ServerStatus`].
 #[derive(Clone, Debug, Default)]
 pub struct MonitorStatus {
     /// Counters, summaries and latencies, merged across threads.

@@ -167,7 +167,7 @@ pub(super) enum SnapshotCommand {
     Verify(InspectArgs),
 }
 
-/// The files to inspect. Nothing is changed or locked, so a server may be running.
+/// The files to inspect. The inspection does not change or lock them, so it is safe while a server is running.
 #[derive(Args, Clone, Debug)]
 pub(super) struct InspectArgs {
     /// A data folder, or one file in it. Use dataDir, or dataLogDir if the log is stored there.
@@ -282,7 +282,7 @@ pub(super) struct ImportArgs {
     #[arg(long, conflicts_with = "preferred")]
     pub(super) check: bool,
 
-    /// Discard all transactions after this one.
+    /// Discard all transactions after this zxid.
     #[arg(long, value_name = "ZXID", value_parser = parse_zxid)]
     pub(super) cut_at: Option<Zxid>,
 
@@ -292,7 +292,7 @@ pub(super) struct ImportArgs {
     pub(super) preferred: Option<Preferred>,
 }
 
-/// A folder below dataDir.
+/// The folder in dataDir that `--use` selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Preferred {
     /// The data of Apache ZooKeeper.

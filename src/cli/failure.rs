@@ -1,4 +1,5 @@
-//! Errors of `run`, `import` and `export`, printed as problem, location and advice.
+//! The errors of the subcommands `run`, `import` and `export`. An error is printed in up to three parts: the problem,
+//! its location, and advice on what to do.
 
 use std::fmt::{Display, Write as _};
 

@@ -324,7 +324,8 @@ fn judge_apache(folder: &Path) -> Result<Judged, String> {
     if apache::folder::snapshots(&mut snapshots).map_err(|error| error.to_string())?.is_empty() {
         return match gap {
             None => Ok(Judged { records, is_digest_checked: false, gap }),
-            // The gap may be harmless: a member's log also has a gap after a snapshot sync from the leader.
+            // The gap may be harmless, because installing a leader's snapshot also leaves a gap in a member's log. No
+            // snapshot is available here to check that, so the error explains how to check.
             Some((last, next)) => Err(format!(
                 "the transactions between {last} and {next} are missing. `zoo-server import --check ZOO_CFG` shows \
                  whether a snapshot in dataDir has them"

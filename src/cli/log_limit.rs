@@ -133,9 +133,9 @@ impl LogLimit {
         false
     }
 
-    /// Ends the rate limit's period, and returns a summary for each call site whose lines were suppressed. A call site
-    /// has a count of logged lines for each address or server id. This function decrements each count, which allows one
-    /// more line.
+    /// Ends the current period of the rate limit, and returns a summary for each call site whose lines were suppressed.
+    /// Each call site counts its logged lines separately per address or server id. This function decrements every
+    /// count, so that one more line can be logged for each address or server id.
     fn end_period(&self) -> Vec<Summary> {
         let mut summaries = Vec::new();
         self.lock().retain(|_, place| {
@@ -233,7 +233,7 @@ mod tests {
 
     use super::*;
 
-    /// Counts the logged lines.
+    /// A tracing layer that counts the logged lines.
     struct Count(Arc<AtomicU32>);
 
     impl<S: Subscriber> Layer<S> for Count {

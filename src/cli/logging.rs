@@ -49,7 +49,8 @@ pub(super) fn start(args: &LogArgs) -> Result<(), String> {
     started.map_err(|error| error.to_string())
 }
 
-/// Rejects unknown targets. The filter treats any unknown word as a target, so a typo would turn off all logging.
+/// Rejects a log filter that contains an unknown target. The filter's parser treats any unknown word as a target, so
+/// without this check a typo would turn off all logging.
 fn check_targets(filter: &str) -> Result<(), String> {
     const TARGETS: [&str; 6] = ["server", "ensemble", "storage", "import", "client", "http"];
     let is_known = |name: &&str| TARGETS.contains(name) || name.parse::<LevelFilter>().is_ok();
@@ -89,7 +90,7 @@ pub(super) fn complain(text: impl Display) {
     complain_with(text, &[]);
 }
 
-/// Like [`complain()`]. The fields appear only in JSON output.
+/// Like [`complain()`], but adds `fields` to the line if the output is JSON.
 pub(super) fn complain_with(text: impl Display, fields: &[(&str, String)]) {
     let line = if is_json() {
         let text = text.to_string();

@@ -225,9 +225,9 @@ fn check_keys(config: &Config, are_unknown_allowed: bool) -> Result<(), Failure>
 /// The first signal starts a clean shutdown, and a second one exits immediately. SIGHUP does not count as a second
 /// signal, because a closing terminal can send it twice.
 ///
-/// During an import or the recovery, a signal ends the process at once. That is safe, because both operations are
-/// crash-safe. The default signal action cannot be used for this: in a container the server may be PID 1, which ignores
-/// signals that have no handler.
+/// During an import or recovery, a signal ends the process at once. That is safe, because both operations are
+/// crash-safe. Even this exit needs a signal handler: in a container the server may be PID 1, which ignores signals
+/// that have no handler.
 fn watch_signals(supervisor: Arc<OnceLock<Arc<Supervisor>>>) -> std::io::Result<signal::Watch> {
     let exit = |code: u8| {
         // Only the log lines need flushing: acknowledged writes are already on disk.
@@ -253,8 +253,8 @@ fn serve(started: Started, args: &RunArgs, signaled: &OnceLock<Arc<Supervisor>>)
     supervisor.supervise(&server);
     signaled.get_or_init(|| supervisor.clone());
     if let Some(http) = &http {
-        // Call `attach` last, because it makes the server report that it is ready. Signals and `restore` must work by
-        // then.
+        // Call `attach` last, because it makes the server report that it is ready. Signal handling and the `restore`
+        // command must already work at that point.
         http.restore_through(supervisor.clone());
         http.attach(server.inspector());
     }

@@ -1,8 +1,8 @@
 //! Stops the running server: permanently after a signal, or temporarily for the admin command `restore`.
 //!
-//! A restore first saves the uploaded snapshot on an HTTP worker thread, and then stops the server. The main thread
-//! installs the snapshot and starts a new server in the same process. The HTTP thread keeps running, and responds when
-//! the restore is complete.
+//! During a restore, an HTTP worker thread first saves the uploaded snapshot, and then stops the server. The main
+//! thread installs the snapshot and starts a new server in the same process. The HTTP interface keeps running
+//! meanwhile, and responds when the restore is complete.
 
 use std::io::Read;
 use std::sync::mpsc::{self, Sender};
@@ -14,7 +14,7 @@ use crate::server::node::Server;
 use crate::server::restore::{self, Staging};
 use crate::tree::Version;
 
-/// The zxid of the restored data, or a message for the operator.
+/// The result of a restore: the zxid of the restored data, or an error message for the operator.
 pub(super) type RestoreResult = Result<Zxid, String>;
 
 /// Shared state that lets the signal thread and the admin command `restore` stop the server. After the server has

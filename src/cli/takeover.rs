@@ -1,6 +1,8 @@
-//! Import of Apache ZooKeeper's data (at the first start or by `zoo-server import`), and `zoo-server export`.
+//! Imports and exports Apache ZooKeeper's data. An import runs at the first start or with `zoo-server import`. An
+//! export runs with `zoo-server export`.
 //!
-//! Apache's files are in `version-2`, ours in `zoo-1` next to it. An outdated folder is renamed, never deleted.
+//! Apache's files are in the folder `version-2`. This server's files are in `zoo-1`, next to that folder. An outdated
+//! folder is renamed, never deleted.
 
 mod files;
 
@@ -37,10 +39,11 @@ const USED: &str = "zoo-1.used";
 /// both are renamed, the next start finds the marker and finishes the renaming.
 const SET_ASIDE: &str = "set-aside";
 
-/// File in `dataDir` that preserves two values of an ensemble member while an import replaces `zoo-1`. The first is the
-/// member's accepted epoch. The second says whether the member's history is in doubt, that is, whether it may lack
-/// acknowledged writes. For example, the file may contain `7 false`. The file is needed from the time the old `zoo-1`
-/// is renamed until the new `zoo-1` is complete.
+/// The name of a file in `dataDir`. While an import replaces the data folder `zoo-1`, this file preserves two values of
+/// an ensemble member. The first is the member's accepted epoch. The second says whether the member is in doubt, which
+/// means that it may have lost acknowledged writes. For example, the file may contain `7 false`.
+///
+/// The file is needed from the time the old `zoo-1` is renamed until the new `zoo-1` is complete.
 const PROMISED: &str = "zoo-1.promised";
 
 /// Imports Apache's data if it is newer than ours. Call [`finish_setting_aside`] first.
@@ -69,8 +72,8 @@ pub(super) fn before_start(config: &Config, options: &Options) -> Result<(), Fai
     }
 }
 
-/// Records that this server's folder `zoo-1` is complete and in use. From then on, Apache's folder `version-2` is
-/// outdated.
+/// Writes a marker file to show that this server's folder `zoo-1` is complete and in use. From then on, Apache's folder
+/// `version-2` is outdated.
 fn note_use(config: &Config) {
     let _ = fs::remove_file(config.storage.data_dir.join(PROMISED));
     let file = config.storage.data_dir.join(USED);
@@ -536,7 +539,8 @@ fn export_now(config: &Config, options: &Options) -> Result<ExitCode, Failure> {
             });
         }
     };
-    // Apache's `version-2` folder is up to date again, so remove the `USED` marker, which says that it is outdated.
+    // The `USED` marker says that Apache's `version-2` folder is outdated. The folder is now up to date again, so
+    // remove the marker.
     let _ = forget_use(&config.storage.data_dir);
     say(&format!(
         "{APACHE_FOLDER} is ready for an Apache server: {znodes} znodes and {sessions} sessions at {zxid}; the last {records} transactions are \

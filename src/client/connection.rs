@@ -123,7 +123,8 @@ impl Connection<'_> {
         }
     }
 
-    /// Sends the client's identities, watches and queued requests. Only then lets callers write to the connection.
+    /// Sends the client's identities, watches and queued requests. Callers can write to the connection only after these
+    /// have been sent.
     fn enter_connected(&self, grant: &Grant) -> io::Result<()> {
         let connected =
             if grant.is_read_only { ConnectionState::ConnectedReadOnly } else { ConnectionState::Connected };

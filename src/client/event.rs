@@ -1,4 +1,4 @@
-//! Notifications: changes of the connection and of watched znodes.
+//! Events that tell the application about changes to the connection's state and to watched znodes.
 
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;

@@ -141,7 +141,8 @@ impl Client {
         state.identities.push(identity);
         state.pending_auths.push_back(Some(caller));
         drop(state);
-        // If disconnected, the identity is sent with the others on the next connection.
+        // While the client is disconnected, there is no writer. The client then sends this identity on its next
+        // connection, together with all its other identities.
         if let Some(writer) = writer.as_mut() {
             writer.send(&frame);
         }

@@ -71,8 +71,8 @@
 //! - Requests are sent in xid order, and responses arrive in that order. Any other order closes the connection.
 //! - Watches and the listener receive an event before any later response reaches its caller.
 
-// Callers encode and write their own requests (`handle`), then wait. The background thread (`connection`) reads the
-// responses. The state that both sides use is in `shared`.
+// Each calling thread encodes and sends its own request, then waits for the response (module `handle`). A background
+// thread reads the responses (module `connection`). The module `shared` holds the state that both sides use.
 
 mod builder;
 mod connect_string;

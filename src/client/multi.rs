@@ -105,7 +105,8 @@ pub enum MultiOutcome {
     Data(Vec<u8>, Stat),
     /// The names of the znode's children.
     Children(Vec<String>),
-    /// One read of a `multi_read` failed. A failed write has no outcome: the whole `multi` returns an [`Error`].
+    /// One read of a `multi_read` failed. Writes never produce this outcome: if a write fails, the whole `multi`
+    /// returns an [`Error`].
     Failed(ErrorCode),
 }
 

@@ -40,8 +40,9 @@ impl Client {
         })
     }
 
-    /// Creates a znode of any mode, and returns its path, including any sequence number. `None` stores null data, which
-    /// Java clients distinguish from empty data. [`AclList::OPEN`] lets every client access the znode.
+    /// Creates a znode of any mode, and returns its path, including any sequence number. If `data` is `None`, the znode
+    /// has null data, which Java clients distinguish from empty data. Pass [`AclList::OPEN`] as `acl` to let every
+    /// client access the znode.
     pub fn create_with(
         &self,
         path: &str,

@@ -94,7 +94,8 @@ impl Writer {
 pub(super) enum Activity {
     /// The thread is waiting on the condition variable, or it is not blocked at all.
     Idle,
-    /// The thread resolves a name or connects. This cannot be interrupted before it times out.
+    /// The thread is resolving a host name or connecting to a server. It cannot be interrupted, so it stays blocked
+    /// until the call finishes or times out.
     Dialing,
     /// The thread reads from this socket. Shutting the socket down interrupts the read.
     Reading(Arc<TcpStream>),
@@ -114,11 +115,13 @@ pub(super) struct State {
     pub(super) unsent: Vec<u8>,
     /// All identities, to be sent again on each connection.
     pub(super) identities: Vec<Identity>,
-    /// Callers waiting for `auth` responses; `None` for identities resent after a reconnect.
+    /// One entry per unanswered `auth` request, with the channel to the caller that waits for the response. The entry
+    /// is `None` if the client itself resent the identity after a reconnect.
     pub(super) pending_auths: VecDeque<Option<Sender<Response>>>,
     pub(super) watches: Watches,
     pub(super) is_closing: bool,
-    /// Why no server could be reached in the last pass over the server list; empty while there is a connection.
+    /// The reasons why the client could not reach any server in its last pass over the server list. Empty while the
+    /// client is connected.
     pub(super) unreachable: Vec<String>,
 }
 
@@ -206,8 +209,8 @@ impl Shared {
         }
     }
 
-    /// Enters the final state `connection`, unless the client is already in a final state. Ends all requests and
-    /// watches, and makes the background thread exit.
+    /// Sets the client's state to `connection`, which is a final state. A client that is already in a final state keeps
+    /// that state. In both cases, this function ends all requests and watches, and makes the background thread exit.
     pub(super) fn end(&self, connection: ConnectionState) {
         let mut state = self.state();
         if state.connection.is_alive() {

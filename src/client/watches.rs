@@ -48,13 +48,13 @@ pub enum WatcherType {
 pub(super) enum WatchKind {
     /// A watch set by `getData`, or by `exists` on an existing znode.
     Data,
-    /// `exists` on a missing znode.
+    /// A watch set by `exists` on a missing znode.
     Exist,
     /// A watch set by `getChildren`.
     Child,
     /// `addWatch` on one znode.
     Persistent,
-    /// `addWatch` on a znode and its descendants.
+    /// A watch set by `addWatch` that covers a znode and its descendants.
     PersistentRecursive,
 }
 
@@ -96,7 +96,7 @@ impl NewWatch {
     }
 }
 
-/// The receivers of each watched path.
+/// For each watched path, the channels to which its watch events are sent.
 type Table = BTreeMap<String, Vec<Sender<WatchEvent>>>;
 
 /// All watches of one client.

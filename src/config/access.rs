@@ -22,8 +22,8 @@ pub struct AccessConfig {
     pub digest_enabled: bool,
     /// `DigestAuthenticationProvider.digestAlg`: the hash algorithm for passwords of the `digest` scheme.
     pub digest_algorithm: DigestAlgorithm,
-    /// `DigestAuthenticationProvider.superDigest`, `user:base64(hash(user:password))`: this identity has all
-    /// permissions.
+    /// The identity that has all permissions (`DigestAuthenticationProvider.superDigest`). Its format is
+    /// `user:base64(hash(user:password))`.
     pub super_digest: Option<Secret>,
 }
 

@@ -17,8 +17,9 @@ use crate::tls::{Connector, HostNames, Keys, TlsError};
 /// only the certificate. Apache ZooKeeper has no such setting.
 pub const PRIVATE_KEY: &str = "zoo.ssl.privateKey.location";
 
-/// The files with the system's trusted certificates on Debian, Red Hat, SUSE and Alpine. If no trust store is
-/// configured, a client uses one of these files. In that case, zkCli would use Java's default trust store.
+/// The files that hold the system's trusted certificates on Debian, Red Hat, SUSE and Alpine. If no trust store is
+/// configured, this client uses the first of these files that it can read, whereas zkCli uses Java's default trust
+/// store.
 const SYSTEM_TRUST: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",

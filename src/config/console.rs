@@ -1,4 +1,4 @@
-//! The keys of the web console. Apache's server has none of them.
+//! The configuration keys of the web console. Apache's server has none of these keys.
 
 use super::error::ConfigError;
 use super::settings::{Setting, Settings};

@@ -30,7 +30,7 @@ use std::path::Path;
 use super::error::{ConfigError, ErrorKind};
 use super::settings::{Settings, canonical};
 
-/// Maximum number of shards. Each pair of cores has its own queue, so the number of queues grows with the shards.
+/// Maximum number of shards. A shard's number must fit in a `u8`.
 pub const SHARDS_MAX: usize = 256;
 
 /// On a machine with this many cores or fewer, the replica thread shares its core by default. On such a machine, idle
@@ -153,8 +153,8 @@ impl Cores {
             let other = if log == *first { *second } else { *first };
             return Ok(Self { shards: vec![other], replica: other, log, spin_us: settings.spin_us.unwrap_or(0) });
         }
-        // If the replica and the log thread get separate cores, put the log thread on the core that the disk
-        // interrupts, because that thread waits for disk I/O.
+        // The log thread waits for disk I/O. So if it does not share a core with the replica, put it on the core that
+        // receives the disk's interrupts.
         let (replicas, logs) = match disk {
             _ if shared => (preferred[0], preferred[0]),
             Some(_) => (preferred[1], preferred[0]),
@@ -184,7 +184,8 @@ impl Cores {
         }
         let count = settings.shards.unwrap_or(count).min(SHARDS_MAX);
         let shards: Vec<_> = pool.iter().copied().cycle().take(count).collect();
-        // Spinning on a shared core would take time from threads that have work.
+        // By default, threads spin only if the replica and the log thread each have a core of their own. On a shared
+        // core, spinning would take time from threads that have work.
         let have_their_own = replica != log && !shards.contains(&replica) && !shards.contains(&log);
         let spin_us = settings.spin_us.unwrap_or(if have_their_own && !shared { SPIN_US_DEFAULT } else { 0 });
         Ok(Self { shards, replica, log, spin_us })

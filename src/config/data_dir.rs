@@ -28,8 +28,8 @@ pub fn folder(dir: &Path) -> PathBuf {
     dir.join(FOLDER)
 }
 
-/// Reads the server id from the first line of `myid`. Returns `None` without that file, which a standalone server does
-/// not need.
+/// Reads the server id from the first line of `myid`. Returns `None` if the file is missing, because a standalone
+/// server does not need it.
 pub(super) fn read_my_id(data_dir: &Path) -> Result<Option<i64>, ConfigError> {
     let path = data_dir.join("myid");
     let text = match fs::read(&path) {
@@ -108,9 +108,9 @@ pub fn take_initialize(data_dir: &Path) -> Result<bool, ConfigError> {
 }
 
 /// Checks that a member without data may vote. It may vote if the operator has created the `initialize` file
-/// ([`take_initialize`]), or with `db.autocreate=true`, the default. Otherwise the member is assumed to have lost its
-/// data. Its vote could then elect a leader that lacks acknowledged writes (ZOOKEEPER-2325). Call this after
-/// [`prepare`].
+/// ([`take_initialize`]), or if `db.autocreate` is true (the default). If neither is the case, the member is assumed to
+/// have lost its data. Its vote could then elect a leader that lacks acknowledged writes (ZOOKEEPER-2325). Call this
+/// after [`prepare`].
 ///
 /// Apache's server would let such a member wait for the others to elect a leader, and then sync from that leader. This
 /// server instead refuses to start, and leaves the decision to the operator.
@@ -145,18 +145,18 @@ pub fn check_voter(
 /// were copied by hand or the log is lost. The operator must confirm that the server may start anyway
 /// ([`take_initialize`]). Call this after [`prepare`].
 ///
-/// Returns true if the log is missing and the operator has confirmed the start with the `initialize` file. That file
-/// normally declares an empty server to be new. If the result is true, however, the caller must not treat the member as
-/// new, because it may have lost writes together with its log.
+/// Returns true if the log is missing and the operator has confirmed the start with the `initialize` file. The caller
+/// must then not treat the member as new, although that file normally marks an empty server as new. The member may have
+/// lost writes together with its log.
 pub fn check_log(data_dir: &Path, data_log_dir: &Path, is_marked: bool) -> Result<bool, ConfigError> {
     let expected = folder(data_dir).join(LOG_EXPECTED);
-    // A segment misplaced in `dataDir` also passes this check. Opening the storage rejects it later, with a more
-    // helpful error.
+    // This check also accepts a log segment that is in `dataDir` by mistake. The server detects that mistake later,
+    // when it opens the storage, and gives a more helpful error there.
     if has_segment(data_log_dir) || has_segment(data_dir) {
         return Ok(false);
     }
-    // If the server crashes while it replaces an empty log with a leader's snapshot, no segment may remain, although
-    // nothing is lost. The log folder then still has other files, unlike a folder that is not mounted.
+    // If the server crashes while it replaces an empty log with a leader's snapshot, no segment may remain. Nothing is
+    // lost in that case. The log folder then still contains other files, whereas an unmounted folder is empty.
     let is_replaced = names(data_dir).iter().any(|name| installed_zxid(name).is_some());
     if is_replaced && !names(data_log_dir).is_empty() {
         return Ok(false);
@@ -222,7 +222,8 @@ mod tests {
         assert_eq!(prepare(&data, &log, false).unwrap(), folders);
     }
 
-    /// If a separate `dataLogDir` is not mounted, the server must not start without its log (compare ZOOKEEPER-2325).
+    /// The log can be missing because the volume of a separate `dataLogDir` is not mounted. The server must then refuse
+    /// to start (compare ZOOKEEPER-2325).
     #[test]
     fn a_server_whose_log_is_gone_is_not_started() {
         let (data, log) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());

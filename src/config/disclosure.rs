@@ -20,7 +20,8 @@ const MASK: &str = "********";
 /// may put the password itself there by mistake.
 const SECRET_ENDINGS: [&str; 3] = ["password", "passwordpath", "superdigest"];
 
-/// Prefixes of keys such as `server.1` or `authProvider.sasl`, whose values are harmless to show.
+/// The prefixes of key families, such as `server` in `server.1` or `authProvider` in `authProvider.sasl`. The values of
+/// these keys are safe to show.
 const FAMILIES: [&str; 5] = ["server", "group", "weight", "authProvider", "superUser"];
 
 /// The configuration without secrets.

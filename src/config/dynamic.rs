@@ -8,10 +8,11 @@
 //! | `zoo.cfg.dynamic.next` | a newer proposed configuration with its version; removed when it is committed |
 //! | `zoo.cfg.bak` | a copy of zoo.cfg, made at every start as long as zoo.cfg itself lists the members |
 //!
-//! zoo.cfg is rewritten when the first reconfiguration is committed. The `server.N` and other membership lines are
-//! removed. The client port is removed too, if this server's `server.N` line includes a client address. Unlike Apache's
-//! server, this one keeps all other lines, including comments. Each file is written under a temporary name, synced and
-//! renamed. Sources: `QuorumPeerConfig.writeDynamicConfig`, `editStaticConfig`, `backupOldConfig`.
+//! zoo.cfg is rewritten when the first reconfiguration is committed. The `server.N` lines and the other membership
+//! lines are removed. The client port is removed too, if this server's `server.N` line includes a client address. All
+//! other lines are kept, including comments, which differs from Apache's behavior. Each file is written under a
+//! temporary name, synced and renamed. Sources: `QuorumPeerConfig.writeDynamicConfig`, `editStaticConfig`,
+//! `backupOldConfig`.
 //!
 //! # Where zoo.cfg cannot be changed
 //!
@@ -81,8 +82,8 @@ const NAME_DEFAULT: &str = "zoo.cfg";
 pub(super) struct DynamicFiles {
     /// The path of zoo.cfg, or `None` if reconfigurations must not change that file.
     static_file: Option<PathBuf>,
-    /// The path from which the names of the dynamic files in `dataDir` are derived by adding a suffix. An example is
-    /// `<dataDir>/zoo.cfg`.
+    /// The base path of the dynamic files in `dataDir`, for example `<dataDir>/zoo.cfg`. Each file's path is this path
+    /// plus a suffix.
     in_data_dir: PathBuf,
     /// The `server.N` lines of zoo.cfg, formatted as comments. They are appended to each dynamic file in `dataDir`, so
     /// that `is_foreign` can recognize a volume that was copied from another machine.
@@ -90,8 +91,8 @@ pub(super) struct DynamicFiles {
     saved: Mutex<Saved>,
 }
 
-/// The configuration versions that are saved in the files. `own` is this server's `server.N` line, from the newest
-/// configuration that lists this server.
+/// `committed` and `last_seen` are the versions of the configurations that are saved on disk. `own` is this server's
+/// `server.N` line, from the newest configuration that lists this server.
 #[derive(Debug)]
 struct Saved {
     own: Member,
@@ -151,8 +152,8 @@ pub(super) fn own_line(file: &Path) -> Option<(String, String)> {
 
 impl DynamicFiles {
     /// Creates the store for a server that starts with the committed configuration `committed` and the proposed
-    /// configuration `last_seen`. `own` is this server's `server.N` line. It comes from one of these two, or from an
-    /// earlier configuration if neither lists the server.
+    /// configuration `last_seen`. `own` is this server's `server.N` line. The line comes from `committed` or
+    /// `last_seen`, or from an earlier configuration if neither lists the server.
     pub(super) fn new(
         files: &ConfigFiles,
         data_dir: &Path,

@@ -18,7 +18,8 @@ pub(super) struct MemberLine {
     pub(super) place: Location,
 }
 
-/// Whether a line describes the ensemble. `server.principal` and `server.realm` are Kerberos settings.
+/// Whether the line with this key describes the ensemble. `server.principal` and `server.realm` look like member keys,
+/// but are excluded because they are Kerberos settings.
 pub(super) fn is_member_key(key: &str) -> bool {
     let key = key.trim();
     (key.starts_with("server.") && key != "server.principal" && key != "server.realm")
@@ -100,7 +101,7 @@ fn parse_version(line: &MemberLine) -> Result<i64, ConfigError> {
     })
 }
 
-/// The number after the first dot of `server.N`.
+/// Parses the `N` of a key such as `server.N`: everything after the first dot.
 fn number_of(key: &str) -> Result<i64, ConfigError> {
     parse_number(key.split_once('.').map_or(key, |(_, number)| number))
 }
@@ -140,7 +141,7 @@ mod tests {
         parse(&lines, text.contains("multi"))
     }
 
-    /// `quorum::member` tests the syntax of a line. This test checks that the error cites the line.
+    /// Checks that the error names the invalid line. The syntax of server lines is tested in `quorum::member`.
     #[test]
     fn error_names_the_invalid_server_line() {
         for (text, kind, words) in [

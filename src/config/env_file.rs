@@ -1,5 +1,5 @@
-//! The shell scripts next to zoo.cfg that Apache's start scripts source ([`NAMES`]). Many operators keep their JVM
-//! flags there.
+//! Reads the shell scripts next to zoo.cfg in which many operators keep their JVM flags ([`NAMES`]). Apache's start
+//! scripts load these files with the shell's `source` command.
 //!
 //! No shell is run. Plain assignments are evaluated, with variables and quotes as in
 //! `export JVMFLAGS="$JVMFLAGS -Dkey=value"`. A command substitution such as `$(hostname)` is replaced by the

@@ -1,5 +1,5 @@
-//! Parses the JAAS file that `java.security.auth.login.config` names. It consists of named sections with login modules
-//! and their options (Java's `ConfigFile`).
+//! Parses a JAAS file, like Java's `ConfigFile`. The setting `java.security.auth.login.config` gives the file's path.
+//! The file consists of named sections, which list login modules and their options.
 //!
 //! ```text
 //!  Server {

@@ -1,8 +1,8 @@
 //! System properties in JVM flags (`SERVER_JVMFLAGS`, `JVMFLAGS`). Operators of Apache's server use them for settings
 //! that zoo.cfg does not accept.
 //!
-//! `-Dzookeeper.KEY=VALUE` is equivalent to `KEY=VALUE` in zoo.cfg, unless Apache's server reads that key only from the
-//! file. A few properties have no `zookeeper.` prefix. All other flags are ignored.
+//! `-Dzookeeper.KEY=VALUE` is equivalent to `KEY=VALUE` in zoo.cfg, unless Apache's server reads that key only from
+//! zoo.cfg. A few properties without the `zookeeper.` prefix are recognized too. All other flags are ignored.
 //!
 //! `SERVER_JVMFLAGS` and `JVMFLAGS` are read from the environment and from the scripts next to zoo.cfg ([`env_file`]).
 
@@ -26,7 +26,8 @@ const OWN_NAMES: &[&str] = &[
     "znode.container.maxPerMinute",
 ];
 
-/// Keys that Apache's server reads from zoo.cfg alone (`QuorumPeerConfig.parseProperties`).
+/// The keys that Apache's server reads only from zoo.cfg, and not from system properties
+/// (`QuorumPeerConfig.parseProperties`).
 const FILE_ONLY: &[&str] = &[
     "autopurge.purgeInterval",
     "autopurge.snapRetainCount",
@@ -92,8 +93,8 @@ pub(super) struct Flags {
 }
 
 impl Flags {
-    /// Computes the flags that `zkServer.sh` would pass to Java, by applying the scripts next to zoo.cfg to the
-    /// environment.
+    /// Computes the flags that `zkServer.sh` would pass to Java. It starts with `environment`, then applies the
+    /// variable assignments from the scripts in the folder of zoo.cfg.
     pub(super) fn read(environment: &Variables, folder: Option<&Path>, notices: &mut Vec<Notice>) -> Self {
         let mut variables = environment.clone();
         let mut scripts = Vec::new();
@@ -132,9 +133,9 @@ impl Flags {
         settings(&self.all).map(|(flag, key, value)| (key, value, self.place(flag)))
     }
 
-    /// Fails if a script contains a flag that turns on one of the `PROTECTIONS`, but only a shell could tell whether
-    /// the flag applies. For example, it may be inside an `if`. The server could miss such a flag and run unprotected.
-    /// Keys for which `is_set` returns true already have a value, and are not checked.
+    /// Looks for flags in the scripts that turn on one of the `PROTECTIONS`. Fails if only a shell could tell whether
+    /// such a flag applies, for example because it is inside an `if`. Without this check, the server could miss the
+    /// flag and run unprotected. Keys for which `is_set` returns true already have a value, and are not checked.
     pub(super) fn check_protections(&self, is_set: impl Fn(&str) -> bool) -> Result<(), ConfigError> {
         for (key, off) in PROTECTIONS.iter().filter(|(key, _)| !is_set(key)) {
             let flag = format!("-Dzookeeper.{key}=");

@@ -1,7 +1,8 @@
 //! Every key of Apache's server, and its effect in this server.
 //!
-//! Keys are looked up without the `zookeeper.` prefix. The list follows Apache's administrator's guide and the
-//! additional properties that its code reads (3.9 and master). Any other key is unknown to both servers.
+//! Keys are looked up without the `zookeeper.` prefix. The list has the keys in Apache's administrator's guide, plus
+//! the other properties that Apache's code reads (3.9 and master). Any other key is unknown both to Apache's server and
+//! to this one.
 
 use super::notices::NoticeKind;
 
@@ -12,7 +13,7 @@ pub(super) enum Effect {
     Acts,
     /// The key is ignored, and the notice explains why.
     None(NoticeKind),
-    /// Like `None`, but there is no notice if the value is `false`.
+    /// The key is ignored, and a notice explains why. There is no notice if the key's value is `false`.
     NoneUnlessFalse(NoticeKind),
 }
 
@@ -356,8 +357,7 @@ mod tests {
         assert!(all.windows(2).all(|two| two[0] != two[1]));
     }
 
-    /// Keys that have an effect but are not listed in `ACTS`, because the function `effect` handles them as special
-    /// cases.
+    /// These keys have an effect, but `ACTS` does not list them. The function `effect` handles them as special cases.
     const FAMILIES: &[&str] = &["server.N", "group.N", "weight.N", "authProvider.N", "superUser", "superUser.N"];
 
     /// The first column of every table in the configuration guide.

@@ -79,7 +79,8 @@ pub(super) fn read(settings: &mut Settings) -> Result<(Option<Listen>, Option<Li
     Ok((plain, pair(settings, "secureClientPort", "secureClientPortAddress")?))
 }
 
-/// Reads an address and a port that both have defaults. The default address is all interfaces.
+/// Reads a listen address from the two keys `address` and `port`. Both keys are optional: the defaults are all
+/// interfaces and `default_port`.
 pub(super) fn read_with_default(
     settings: &mut Settings,
     [address, port]: [&'static str; 2],
@@ -110,8 +111,8 @@ fn listen(
     Ok(Listen { host, port })
 }
 
-/// Returns the client address from this server's own `server.N` line. It must not contradict the client address in
-/// zoo.cfg.
+/// Returns the client address from this server's own `server.N` line. Fails if that address contradicts `clientPort` or
+/// `clientPortAddress` in zoo.cfg.
 pub(super) fn client_address(
     own: &HostPort,
     from_static: Option<Listen>,

@@ -33,9 +33,9 @@ pub(super) struct MemberLines {
 pub(super) struct Own {
     pub(super) member: Member,
     pub(super) line: MemberLine,
-    /// Whether `clientPort` in zoo.cfg overrides the client address in `line`. This is the case if the committed
-    /// configuration does not list this server, for example while the server is joining. zoo.cfg is updated only when a
-    /// configuration is committed, so until then `clientPort` may legitimately differ from `line`.
+    /// Whether `clientPort` in zoo.cfg overrides the client address in `line`. It does if the committed configuration
+    /// does not list this server, for example while the server is joining. zoo.cfg is updated only when a configuration
+    /// is committed. Until then, `clientPort` may legitimately differ from the address in `line`.
     pub(super) defers_to_client_port: bool,
 }
 
@@ -52,7 +52,7 @@ impl MemberLines {
         let is_said_elsewhere =
             lines.iter().any(|line| matches!(line.place, Location::CommandLine | Location::Environment));
         let (committed, file) = of_zoo_cfg(settings, lines)?;
-        // Errors in these lines are reported later, when the ensemble is parsed.
+        // Ignore errors in the membership lines here. They are reported later, when the ensemble is parsed again.
         let in_zoo_cfg = ensemble::parse(&committed, true).ok().filter(|members| !members.members.is_empty());
         let mut read = Self { committed, in_zoo_cfg, file, is_said_elsewhere, ..Self::default() };
         let in_data_dir = dynamic::in_data_dir(data_dir, zoo_cfg);
@@ -117,9 +117,9 @@ impl MemberLines {
         self.is_in_data_dir
     }
 
-    /// Returns the files in which reconfigurations save the members. If the command line lists members,
-    /// reconfigurations save them in `dataDir` and leave zoo.cfg unchanged. A rewritten zoo.cfg would contradict the
-    /// command line at the next start.
+    /// Returns the files in which the members are saved after a reconfiguration. If the command line lists members, the
+    /// server saves them in `dataDir` and leaves zoo.cfg unchanged. A rewritten zoo.cfg would contradict the command
+    /// line at the next start.
     pub(super) fn files(&self, settings: &mut Settings, zoo_cfg: Option<&Path>) -> ConfigFiles {
         match (zoo_cfg.map(Path::to_owned), settings.text("dynamicConfigFile")) {
             (Some(file), None) if !self.is_said_elsewhere => ConfigFiles::Static(file),
@@ -185,8 +185,9 @@ fn of_dynamic_file(file: &Path, version: Option<i64>) -> Result<Vec<MemberLine>,
     Ok(lines)
 }
 
-/// Returns the newest usable dynamic configuration file in `dataDir` that is newer than zoo.cfg. `version` is the
-/// configuration version of zoo.cfg. Adds a notice if a newer file has to be ignored.
+/// Returns the newest usable dynamic configuration file in `dataDir`. Only files with a version above `version`, the
+/// configuration version of zoo.cfg, are considered. If one of these files has to be ignored, a notice is added to
+/// `settings`.
 fn saved_in_data_dir(
     settings: &mut Settings,
     in_data_dir: &Path,
@@ -220,10 +221,10 @@ fn saved_in_data_dir(
 
 /// Returns the newest proposed configuration, if it is newer than the committed one.
 ///
-/// Before ZOOKEEPER-3829, Apache's servers wrote a proposed configuration at the start of an epoch, even without
-/// `reconfigEnabled`, and left its file behind. Such a leftover file does not come from a reconfiguration, so it
-/// changes no members. It is recognized by its version, which is a zxid with counter 0. This function ignores the file
-/// if the committed configuration has no version.
+/// Before ZOOKEEPER-3829, Apache's servers wrote a proposed configuration to a file at the start of an epoch, even
+/// without `reconfigEnabled`. They did not remove that file. Such a leftover file does not come from a reconfiguration,
+/// so it changes no members. Its version identifies it: the version is a zxid with counter 0. This function ignores a
+/// leftover file only if the committed configuration has no version.
 fn proposed<'a>(
     committed: &[MemberLine],
     places: impl Iterator<Item = &'a Path>,

@@ -69,13 +69,13 @@ impl Notices {
         lines
     }
 
-    /// Keys that neither this server nor Apache's knows.
+    /// Returns the keys that are unknown to both this server and Apache ZooKeeper.
     pub fn unknown_keys(&self) -> Vec<&str> {
         let unknown = self.0.iter().filter(|notice| notice.kind == NoticeKind::Unknown);
         unknown.map(|notice| notice.key.as_str()).collect()
     }
 
-    /// Whether any notice is about missing protection.
+    /// Whether the configuration requests a protection, such as encryption, that this server does not provide.
     pub fn is_unprotected(&self) -> bool {
         self.0.iter().any(|notice| notice.kind == NoticeKind::Unprotected)
     }

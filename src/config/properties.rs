@@ -24,7 +24,7 @@ pub struct Entry {
     pub last_line: usize,
 }
 
-/// The only possible syntax error.
+/// A malformed `\u` escape. This is the only syntax error that a properties file can have.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("a \\u that is not followed by four hexadecimal digits")]
 pub struct MalformedEscape {
@@ -68,8 +68,8 @@ impl<'a> LogicalLines<'a> {
             let (natural, ended) = self.natural_line()?;
             self.last_line = self.line - usize::from(ended);
             let natural = trim_start(natural);
-            // As in Java, skip blank lines and comments until the entry has some text. A line with only `\` adds no
-            // text, so skipping continues after it.
+            // As in Java, skip blank lines and comments until the entry has some text. A line that contains only `\`
+            // adds no text, so blank lines and comments after it are skipped too.
             if text.is_empty() {
                 begin = self.line - usize::from(ended);
                 if natural.is_empty() || natural[0] == b'#' || natural[0] == b'!' {

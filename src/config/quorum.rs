@@ -37,7 +37,8 @@ pub struct QuorumConfig {
     pub connect_to_learner_master_limit: u32,
     /// Whether this server is a participant or an observer. Its `server.N` line decides this.
     pub peer_type: PeerType,
-    /// Whether a session may exist only on the server that its client is connected to (`localSessionsEnabled`).
+    /// Whether local sessions are allowed (`localSessionsEnabled`). A local session exists only on the server that its
+    /// client is connected to.
     pub local_sessions: bool,
     /// Whether a local session may be upgraded to a global session (`localSessionsUpgradingEnabled`).
     pub local_sessions_upgrading: bool,
@@ -190,7 +191,8 @@ impl QuorumKeys {
         })
     }
 
-    /// Checks that the keys allow this server to run in an ensemble. Returns the server's id and its `server.N` line.
+    /// Checks that the settings allow this server to run in an ensemble. Returns the server's id and its `server.N`
+    /// line.
     fn check_member(
         &self,
         settings: &mut Settings,
@@ -243,7 +245,7 @@ impl QuorumKeys {
 pub(super) struct Participation {
     /// `None` if the server runs standalone.
     pub(super) quorum: Option<QuorumConfig>,
-    /// The client address from this server's `server.N` line, and that line.
+    /// The client address in this server's `server.N` line, together with the line itself.
     pub(super) own_address: Option<(HostPort, MemberLine)>,
 }
 
@@ -268,8 +270,8 @@ pub(super) fn read(
         );
     }
     let own = my_id.map(|id| members.own(id, multi_address)).transpose()?.flatten();
-    // A server that is joining a one-participant ensemble, or was removed from it, has a copy of the ensemble's data.
-    // Running standalone would let clients change that copy.
+    // A server must not run standalone if it is joining a one-participant ensemble or was removed from one. It has a
+    // copy of the ensemble's data, and running standalone would let clients change that copy.
     let is_other = own.as_ref().is_some_and(|own| !ensemble.members.contains_key(&own.member.id));
     let is_alone = participants == 0 || (participants == 1 && keys.standalone_enabled && !is_other);
     if is_alone && observers > 0 {
@@ -304,7 +306,8 @@ pub(super) fn read(
     Ok(Participation { quorum: Some(quorum), own_address })
 }
 
-/// An error in the ensemble as a whole. It cites the first of the member lines.
+/// Builds an error about the ensemble's configuration as a whole. The error's location is the first of the member
+/// lines.
 fn conflict(lines: &[MemberLine], problem: &str, advice: &str) -> ConfigError {
     ConfigError::new(ErrorKind::Conflict, problem, advice).at(lines.first().map(|line| line.place.clone()))
 }
@@ -326,8 +329,8 @@ fn notice_standalone(settings: &mut Settings, lines: &[MemberLine]) {
     }
 }
 
-/// Rejects TLS and SASL between servers, which are not supported. Ignoring these settings would let any host that
-/// reaches the ports act as a member.
+/// Rejects the settings that enable TLS or SASL between servers, because neither is supported. If the server ignored
+/// these settings, any host that can reach the quorum and election ports could act as a member.
 fn check_unprotected_quorum(settings: &mut Settings, ssl_quorum: bool) -> Result<(), ConfigError> {
     let key = if ssl_quorum {
         "sslQuorum"

@@ -382,7 +382,8 @@ fn client_auth(settings: &mut Settings) -> Result<ClientAuth, ConfigError> {
     }
 }
 
-/// The TLS versions in `ssl.enabledProtocols`. If that key is not set, all supported versions up to `ssl.protocol`.
+/// Returns the TLS versions that `ssl.enabledProtocols` lists. If that key is not set, returns TLS 1.2 and 1.3, unless
+/// `ssl.protocol=TLSv1.2` restricts the result to TLS 1.2.
 pub(super) fn protocols(settings: &mut Settings) -> Result<Vec<Protocol>, ConfigError> {
     let one = settings.text("ssl.protocol");
     let Some(setting) = settings.text("ssl.enabledProtocols").or_else(|| one.filter(|one| one.value == "TLSv1.2"))

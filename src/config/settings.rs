@@ -1,4 +1,4 @@
-//! One table for the settings from the file and the command line, with Java-compatible value parsers.
+//! Collects the settings from the configuration file and the command line in one table. Values are parsed as in Java.
 //!
 //! Keys are stored without the `zookeeper.` prefix. Apache's server turns every key that it does not parse itself into
 //! the system property `zookeeper.<key>`, so both spellings are equivalent. The last value wins, and the command line

@@ -9,7 +9,8 @@ use super::settings::{Setting, Settings, parse_interval};
 /// Where and how data is kept.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StorageConfig {
-    /// `dataDir`, as an absolute path. It holds `myid`, and the snapshots in the folder [`FOLDER`](super::FOLDER).
+    /// `dataDir`, as an absolute path. It holds the file `myid`. The snapshots are in its subfolder
+    /// [`FOLDER`](super::FOLDER).
     pub data_dir: PathBuf,
     /// `dataLogDir`, as an absolute path. The default is `dataDir`. The log is in its subfolder
     /// [`FOLDER`](super::FOLDER).

@@ -23,7 +23,7 @@
 //! - A peer that votes for a worse candidate in this round is sent our vote once more. It may have started looking
 //!   after our vote arrived, and would otherwise wait `minNotificationInterval` (200 ms) for it.
 //! - The round number keeps growing across configuration changes (Apache restarts at 0).
-//! - A looking server answers an observer with its proposal, not with the previous leader.
+//! - When a looking server answers an observer, it sends its own current vote. It does not name the previous leader.
 //! - Only looking servers are answered. Otherwise two servers that do not know each other as voters would answer each
 //!   other forever.
 
@@ -43,8 +43,8 @@ use crate::wire::election::{NOTIFICATION_VERSION, Notification, ServerState};
 /// Maximum number of queued messages. It exceeds the number of members, so only unknown peers can fill the queue.
 const SENDS_MAX: usize = 1024;
 
-/// Maximum delay before this server resends its vote when a peer has reported a leader that this server cannot join
-/// yet. The replies to the resent vote show whether that leader has gained a quorum.
+/// If a peer reports a leader that this server cannot join yet, this server resends its vote within this time. The
+/// replies show whether that leader has gained a quorum.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
 /// The zxid that a server sends when its vote must not count. Such a server supports no candidate, and can only join an
@@ -173,9 +173,10 @@ pub struct Election {
     /// The peers that voted for a worse candidate and were therefore sent this server's proposal again. Each peer gets
     /// only one such reminder. Otherwise two servers with different configurations would remind each other forever.
     reminded: BTreeSet<ServerId>,
-    /// The peers in an older round that have already been sent this server's proposal, each with the round that it was
-    /// in. A peer gets the proposal only once per round. Otherwise two servers could answer each other forever: a peer
-    /// that does not know this server as a voter replies to every vote, but never leaves its old round.
+    /// The peers that are in an older round and have already been sent this server's proposal. The value is the peer's
+    /// round at that time. A peer gets the proposal only once per round. Without this limit, two servers could answer
+    /// each other forever. That is because a peer that does not know this server as a voter replies to every vote, but
+    /// never leaves its old round.
     told: BTreeMap<ServerId, i64>,
     /// Servers that the connection manager reported as unreachable.
     unreachable: BTreeSet<ServerId>,
@@ -234,9 +235,9 @@ impl Election {
         self.begin_round(now);
     }
 
-    /// Accepts, without an election, the successor that the previous leader designated in a reconfiguration
-    /// (`QuorumPeer.updateVote`). The successor may be this server. As after an election, `zab` still has to establish
-    /// the leader. If that fails, call [`Election::start`].
+    /// Accepts `leader` without an election (`QuorumPeer.updateVote`). `leader` is the successor that the previous
+    /// leader designated in a reconfiguration, and it may be this server. `zab` still has to establish the new leader,
+    /// as it does after an election. If that fails, call [`Election::start`].
     pub fn designate(&mut self, leader: ServerId, last_logged: Zxid, current_epoch: Epoch) {
         (self.own.zxid, self.own.peer_epoch) = (last_logged, i64::from(current_epoch.0));
         (self.is_unproven, self.listening, self.pledge) = (false, None, None);
@@ -286,7 +287,8 @@ impl Election {
         }
     }
 
-    /// Reports that `peer` has become reachable. Resends the vote, because earlier messages may have been lost.
+    /// Tells the election that `peer` has become reachable. The election resends its vote, because earlier messages may
+    /// have been lost.
     pub fn connected(&mut self, now: Instant, peer: ServerId) {
         self.unreachable.remove(&peer);
         self.told.remove(&peer);
@@ -308,8 +310,8 @@ impl Election {
         }
     }
 
-    /// Records that the leader is established in `epoch`. From now on, the leader and its followers all report this
-    /// epoch. A server that joins later needs these equal epochs to recognize their quorum
+    /// Notes that the leader is established in `epoch`. From now on, the leader and its followers all report this
+    /// epoch. A server that joins later recognizes them as a quorum only if they report the same epoch
     /// (`QuorumPeer.updateElectionVote`, ZOOKEEPER-1732).
     pub fn established(&mut self, epoch: Epoch) {
         if let Some(current) = &mut self.current {
@@ -327,8 +329,8 @@ impl Election {
         }
     }
 
-    /// Call this after handling all received messages. If no reachable voter could propose a better candidate, decides
-    /// the election without waiting for `finalizeWait`. Returns whether it decided the election.
+    /// Decides the election without waiting for `finalizeWait`, provided that no reachable voter could propose a better
+    /// candidate. Returns true if it decided the election. Call this after handling all received messages.
     pub fn turn_ended(&mut self) -> bool {
         let is_due = self.is_early && self.final_at.is_some();
         if is_due {
@@ -406,7 +408,8 @@ impl Election {
         &self.membership
     }
 
-    /// Changes the configurations. Returns whether the election has to begin again; see [`Self::vote_may_have_changed`].
+    /// Replaces the committed configuration and the proposed one (`last_seen`). Returns whether the election has to
+    /// begin again; see [`Self::vote_may_have_changed`].
     #[must_use]
     fn adopt(&mut self, committed: Arc<Membership>, last_seen: Option<Arc<Membership>>) -> bool {
         let had_vote = self.is_voter();
@@ -443,9 +446,10 @@ impl Election {
         restarts
     }
 
-    /// Whether this configuration's version is plausible enough to adopt it from a single vote. Versions are zxids and
-    /// never decrease. After adopting a version far beyond the current epoch, this server would ignore every real
-    /// reconfiguration as older. A server without a history accepts any version, because it may join any ensemble.
+    /// Whether this configuration's version is plausible, so that a single vote is enough to adopt the configuration.
+    /// Versions are zxids and never decrease. If this server adopted a version far beyond the current epoch, every real
+    /// reconfiguration would look older and be ignored. A server without a history accepts any version, because it may
+    /// join any ensemble.
     fn is_version_in_reach(&self, membership: &Membership) -> bool {
         let own = u32::try_from(self.own.peer_epoch).unwrap_or(0);
         own == 0 || Zxid(membership.version).epoch().is_in_reach_of(Epoch(own))
@@ -507,16 +511,19 @@ impl Election {
         self.evaluate(now);
     }
 
-    /// Queues a notification with this server's current vote for the server `to`. A server that may have lost its data
-    /// votes with the zxid `LOST`, and needs the other servers' votes in reply. A looking peer always replies to a vote
-    /// from a round older than its own. So a `LOST` vote is sent with round 0, which is older than every real round.
+    /// Queues a notification to the server `to`, with this server's current vote.
+    ///
+    /// If this server may have lost its data, it votes with the zxid `LOST` and needs the other servers to reply with
+    /// their votes. A looking peer always replies to a vote from an older round. So a `LOST` vote is sent with round 0,
+    /// which is older than every real round.
     fn send(&mut self, to: ServerId) {
         let vote = self.vote();
         let notification = Notification {
             state: self.state(),
             leader: vote.leader,
             zxid: vote.zxid,
-            // A `LOST` vote claims round 0, so that looking peers see it as outdated and reply with their votes.
+            // A `LOST` vote is sent with round 0. Peers that are looking for a leader then consider it outdated, and
+            // reply with their own votes.
             election_epoch: if vote.zxid == LOST { 0 } else { vote.election_epoch },
             peer_epoch: vote.peer_epoch,
             version: NOTIFICATION_VERSION,
@@ -551,11 +558,12 @@ impl Election {
         }
     }
 
-    /// Counts the vote of an observer that the proposed configuration makes a voter. Such an observer stops looking as
-    /// soon as it sees a candidate's own vote, so its last notification may have the state `Observing`. Ignoring that
-    /// notification would cause a deadlock: the candidate waits for the observer's vote, and the observer waits for the
-    /// candidate to lead (seed 947 of the simulator). An `Observing` notification is still ignored if its sender is a
-    /// voter in the committed configuration.
+    /// Counts the vote of a server that is an observer in the committed configuration, but a voter in the proposed one.
+    /// The observer stops looking as soon as it receives a candidate's own vote, so its last notification may have the
+    /// state `Observing`. Ignoring that notification would cause a deadlock (seed 947 of the simulator). The candidate
+    /// would wait for the observer's vote, and the observer would wait for the candidate to lead.
+    ///
+    /// An `Observing` notification from a voter of the committed configuration is ignored.
     fn count_observing(&mut self, now: Instant, from: ServerId, vote: Vote) {
         if !self.membership.is_participant(from) && vote.election_epoch == self.round && vote.zxid != LOST {
             self.votes.insert(from, vote);
@@ -563,10 +571,10 @@ impl Election {
         }
     }
 
-    /// Switches to a later round after receiving a vote from that round that names no candidate. Such a vote comes from
-    /// a server that a reconfiguration is adding. The sender cannot vote for itself until that reconfiguration is
-    /// committed, so it may need this server's vote to find a candidate. If this server stayed in its own round, each
-    /// server would wait forever for the other to switch.
+    /// Switches to a later election round. Called when a vote from that round names no candidate. The sender of such a
+    /// vote is being added by a reconfiguration, and cannot vote for itself until that reconfiguration is committed. It
+    /// may therefore need this server's vote to find a candidate. If this server stayed in its own round, each server
+    /// would wait forever for the other to switch rounds.
     fn join_later_round(&mut self, now: Instant, round: i64) {
         if round > self.round && self.final_at.is_none() {
             self.round = round;
@@ -595,8 +603,8 @@ impl Election {
             self.votes.insert(from, vote);
             self.propose(now, if better { candidate } else { initial });
         } else if vote.election_epoch < self.round {
-            // The sender is in an older round. If we have no candidate, adopt the sender's. Otherwise an Apache sender
-            // would not learn our round, because it drops a vote without a candidate.
+            // The sender is in an older round and needs to learn ours. But an Apache server drops a vote without a
+            // candidate. So if we have no candidate, adopt the sender's.
             if self.voters.contains(&self.options.my_id) && !self.voters.contains(&self.proposal.leader) {
                 self.propose(now, self.answer_candidate(vote));
             }
@@ -614,22 +622,25 @@ impl Election {
         }
     }
 
-    /// Whether `candidate` should replace `proposal`. Normally the better vote wins. But if `proposal` is not a vote
-    /// for a voter, any candidate with voting weight replaces it.
+    /// Whether `candidate` should replace `proposal`. Normally the better vote wins. But if the leader that `proposal`
+    /// names is not a voter, any candidate with voting weight replaces `proposal`.
     fn is_improvement(&self, candidate: &Vote, proposal: &Vote) -> bool {
         let has_none = !self.voters.contains(&proposal.leader) && self.membership.weight(candidate.leader) != 0;
         has_none || candidate.is_better_than(proposal, &self.membership)
     }
 
     /// Returns the candidate that this server considers after receiving `vote`. Normally that is the candidate named in
-    /// `vote`. This server may name itself instead, if two conditions hold. It is a voter in the proposed configuration
-    /// but not in the committed one, and its history is newer than that candidate's.
+    /// `vote`. This server may name itself instead, but only if both of the following conditions hold. First, this
+    /// server is a voter in the proposed configuration but not in the committed one. Second, its history is newer than
+    /// the history of the candidate in `vote`.
     ///
     /// A server that is a voter only in the proposed configuration begins without a candidate, as in Apache's
-    /// `getInitId`. But it may have logged the reconfiguration record, while the leader that proposed the record has
-    /// lost it. This server is then ahead of every other candidate. None of them can establish an epoch if the quorum
-    /// needs this server. So this server becomes a candidate itself. It does so only in every second round, because
-    /// voters that do not know the proposed configuration reject it as a candidate.
+    /// `getInitId`. But suppose that this server logged the reconfiguration record, and the leader that proposed it
+    /// lost the record. This server's history is then newer than that of every candidate. If the quorum needs this
+    /// server, no candidate can establish an epoch. So this server becomes a candidate itself.
+    ///
+    /// It does so only in every second round, because voters that do not know the proposed configuration reject it as a
+    /// candidate.
     fn answer_candidate(&self, vote: Vote) -> Vote {
         let my_id = self.options.my_id;
         let is_next_voter = self.last_seen.as_deref().is_some_and(|next| next.is_participant(my_id))
@@ -659,8 +670,8 @@ impl Election {
     /// Counts the vote of a server that already has a leader (`receivedFollowingNotification`).
     fn count_established(&mut self, now: Instant, from: ServerId, vote: Vote) {
         if vote.election_epoch == self.round {
-            // Store the vote with format version 0, as Apache does. `agrees_with` ignores the leader's epoch if only
-            // one of two votes has version 0.
+            // Store the vote with notification format version 0, as Apache does. `agrees_with` then ignores the
+            // leader's epoch when it compares this vote with an established server's vote in a newer format.
             self.votes.insert(from, Vote { version: 0, ..vote });
             let supporters = self.supporters(&self.votes, &vote);
             if self.is_following(&supporters) && self.leads_itself(&self.votes, &vote) {
@@ -684,8 +695,10 @@ impl Election {
     }
 
     /// Whether the leader named in `vote` has itself reported that it leads (`checkLeader`). Without this check,
-    /// servers could keep electing a crashed leader. If `vote` names this server, there is no such report to check. The
-    /// result is then true only if `vote` is from this server's current round.
+    /// servers could keep electing a crashed leader.
+    ///
+    /// If `vote` names this server as the leader, there is no report to check. In that case, returns whether `vote` is
+    /// from this server's current round.
     fn leads_itself(&self, votes: &BTreeMap<ServerId, Vote>, vote: &Vote) -> bool {
         if vote.leader == self.options.my_id {
             return vote.election_epoch == self.round;
@@ -705,8 +718,9 @@ impl Election {
     }
 
     /// Whether a leader has enough supporters for this server to join it. During a reconfiguration, a quorum of either
-    /// configuration is enough. Requiring both could deadlock, because the second quorum may need this very server
-    /// (seed 332 of the simulator). Joining is safe, because the leader itself still needs both quorums.
+    /// the old or the new configuration is enough. Requiring both quorums could deadlock, because one of them may be
+    /// incomplete until this server joins (seed 332 of the simulator). Joining is safe, because the leader itself still
+    /// needs both quorums.
     fn is_following(&self, supporters: &BTreeSet<ServerId>) -> bool {
         let decides = |membership: &Membership| membership.contains_quorum(supporters.iter().copied());
         decides(&self.membership) || self.last_seen.as_deref().is_some_and(decides)
@@ -743,8 +757,9 @@ impl Election {
         (self.is_unproven, self.listening, self.pledge) = (false, None, None);
         let outcome = Outcome { leader: vote.leader, role, vote, supporters: supporters.clone(), reported_epoch };
         self.actions.push_back(ElectionAction::Elected(outcome));
-        // Send the outcome to all voters, so that peers that are still looking learn it. After a reconnect, this
-        // message is resent instead of our last vote, which might name a candidate that nobody follows.
+        // Send the outcome to all voters, so that peers that are still looking learn it. The outcome also becomes the
+        // message that is resent after a reconnect. Otherwise our last vote would be resent, and it might name a
+        // candidate that nobody follows.
         for peer in self.voters.iter().copied().filter(|peer| *peer != self.options.my_id).collect::<Vec<_>>() {
             self.send(peer);
         }

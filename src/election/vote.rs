@@ -48,10 +48,12 @@ impl Vote {
 
     /// Whether two votes count towards the same quorum (`Vote.equals`).
     ///
-    /// During an election, both votes must have the same candidate, epoch, zxid and round. If both servers already have
-    /// a leader, zxid and round are ignored, because each server keeps the values of the election in which it joined
-    /// (ZOOKEEPER-1805). In that case the epoch is ignored too if exactly one of the votes has the old, unversioned
-    /// notification format. That format cannot report the epoch that the leader established (ZOOKEEPER-1732).
+    /// During an election, both votes must have the same candidate, epoch, zxid and round.
+    ///
+    /// If both servers already have a leader, only the leader and the epoch must match. The zxid and round are ignored,
+    /// because each server keeps the values of the election in which it joined (ZOOKEEPER-1805). The epoch is ignored
+    /// too if exactly one of the two votes has the old, unversioned notification format. That format cannot report the
+    /// epoch that the leader established (ZOOKEEPER-1732).
     pub(super) fn agrees_with(&self, other: &Self) -> bool {
         if self.leader != other.leader {
             return false;

@@ -30,7 +30,7 @@ use crate::tls::{self, Acceptor, TLS_HANDSHAKE};
 /// Maximum size of a request line with its headers. It also bounds each connection's read buffer.
 const HEAD_BYTES_MAX: usize = 32 << 10;
 
-/// How long to wait after a failed accept, which is nearly always "too many open files".
+/// How long to wait after `accept` fails. The error is nearly always "too many open files".
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// How many connections the accept loop takes before it yields to the tasks of open connections. If it yielded after
@@ -41,14 +41,14 @@ const ACCEPTS_AT_ONCE: u32 = 8;
 /// the amount of data that one TLS key encrypts.
 const REQUESTS_MAX: u32 = 1000;
 
-/// The pause before each TLS handshake. Handshakes are expensive, and without a pause a flood of them would keep the
-/// thread from accepting connections. With the pause, most connections of a flood are evicted before their handshake
-/// starts.
+/// The pause before each TLS handshake. Handshakes are expensive. Without the pause, a flood of handshakes would keep
+/// the thread too busy to accept connections. With the pause, most connections in a flood are evicted before their
+/// handshake starts.
 const HANDSHAKE_PAUSE: Duration = Duration::from_millis(1);
 
-/// How many file descriptors HTTP connections must leave free. The log needs this reserve, because the server stops if
-/// the log cannot open a file. ZooKeeper client connections must leave a reserve that is one third larger. Health
-/// checks can therefore still connect when clients no longer can.
+/// How many file descriptors HTTP connections must leave free. The transaction log needs this reserve, because the
+/// server stops if the log cannot open a file. ZooKeeper client connections must leave one third more descriptors free
+/// than HTTP connections. HTTP health checks can therefore still connect when ZooKeeper clients no longer can.
 fn files_reserved(files_max: u64) -> u64 {
     (files_max / 16 * 3).min(96)
 }
@@ -91,8 +91,9 @@ pub(super) async fn run(port: Port, context: Arc<Context>) {
     }
 }
 
-/// Returns the socket if it leaves enough file descriptors free (see `files_reserved`). Otherwise, closes another
-/// connection and tries to move the socket to the descriptor that was freed. Returns `None` if that fails too.
+/// Returns the socket unchanged if enough file descriptors remain free (see `files_reserved`). If too few remain, this
+/// function closes another connection and tries to move the socket to the freed descriptor. It returns `None` if that
+/// attempt fails.
 async fn outside_reserve(socket: TcpStream, files_max: u64, connections: &mut Connections) -> Option<TcpStream> {
     // The kernel assigns the lowest free descriptor, so descriptor number n means that at least n files are open.
     let fits =

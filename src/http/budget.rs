@@ -12,8 +12,8 @@ use hyper::header::RETRY_AFTER;
 
 use super::exchange::{Body, Response, WithHeader, error_text};
 
-/// New large responses are refused while earlier ones have this many unsent bytes. The last response that is admitted
-/// may take the total above this limit.
+/// The server refuses new large responses while the unsent ones total at least this many bytes. The last response that
+/// is admitted may take the total above this limit.
 const UNSENT_BYTES_MAX: usize = 32 << 20;
 
 /// A response up to this size is always sent, so that slow readers cannot block health checks and metrics. The total

@@ -55,12 +55,12 @@ impl Connections {
         self.open.push(Connection { address, activity, task });
     }
 
-    /// Closes one connection to make room for a new one. It picks the client address that has the most connections.
-    /// Among the connections from that address, it prefers the one that has been idle longest.
+    /// Closes one connection to make room for a new one. This function picks the client address that has the most
+    /// connections. Among the connections from that address, it prefers the one that has been idle longest.
     ///
-    /// Only the older half of the port's connections can be evicted. Without this rule, the newest connection would be
-    /// the only idle one on a port full of busy connections. The next connection to arrive would then evict it before
-    /// the server has read its request.
+    /// Only the older half of the port's connections can be evicted. The reason is that a new connection counts as idle
+    /// until the server has read its request. Without this rule, a port full of busy connections would evict the new
+    /// connection as soon as another one arrived.
     pub(super) fn evict(&mut self) {
         let mut counts = BTreeMap::<IpAddr, usize>::new();
         self.open.iter().for_each(|connection| *counts.entry(connection.address).or_default() += 1);
@@ -74,7 +74,7 @@ impl Connections {
     }
 }
 
-/// When a connection last transferred bytes, and whether it waits for a handler.
+/// Tracks the time of a connection's last transfer, and whether the connection is waiting for a handler.
 #[derive(Debug, Default)]
 pub(super) struct Activity {
     last: AtomicU64,

@@ -28,9 +28,9 @@ const GATHER_TIMEOUT: Duration = Duration::from_secs(10);
 /// replica's time.
 const PAUSE_FACTOR: u32 = 4;
 
-/// The longest pause between two status queries of the same kind. The pause grows with a query's duration, which serves
-/// as an estimate of its cost. On a busy server that estimate is too high, because a query spends most of its time
-/// waiting. This limit keeps the pause short in that case.
+/// The longest pause between two status queries of the same kind. The pause grows with the previous query's duration,
+/// because the duration is an estimate of the query's cost. On a busy server the estimate is too high, because a query
+/// spends most of its time waiting. This limit keeps the pause short on such a server.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// The longest pause after a query that lists connections, sessions or watches. Such a query can keep the shards busy
@@ -111,7 +111,8 @@ impl Context {
         let pause_max = if is_listing(word) { LISTING_PAUSE_MAX } else { PAUSE_MAX };
         let inspector = self.inspector()?;
         let (reply, answer) = tokio::sync::oneshot::channel();
-        // Hold the queue's lock in a separate task, so that a client cannot release it early by disconnecting.
+        // A separate task holds the queue's lock (`turn`). If this future held the lock, a client could release it
+        // early by disconnecting.
         tokio::spawn(async move {
             let begun = clock::now();
             let gathering = timeout(GATHER_TIMEOUT, inspector.gather(word)).await;

@@ -76,7 +76,7 @@ pub(super) fn parameter<'a>(request: &'a Request, name: &str) -> Option<Cow<'a, 
     pairs.find(|(key, _)| key == name).map(|(_, value)| value)
 }
 
-/// Reads a request body of at most `bytes_max` bytes. The error is the response for the client.
+/// Reads a request body of at most `bytes_max` bytes. On failure, returns the error response to send to the client.
 pub(super) async fn read_body(body: Incoming, bytes_max: usize) -> Result<Bytes, Response> {
     match tokio::time::timeout(BODY_TIMEOUT, copy_frames(Limited::new(body, bytes_max))).await {
         Ok(Ok(body)) => Ok(body),

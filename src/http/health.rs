@@ -1,4 +1,5 @@
-//! `/health/live` and `/health/ready`. Both respond at once, without a worker thread or a query to the server.
+//! The health endpoints `/health/live` and `/health/ready`. Both respond at once, without a worker thread or a query to
+//! the server.
 
 use hyper::header::CACHE_CONTROL;
 use hyper::{Method, StatusCode};
@@ -7,9 +8,9 @@ use super::context::Context;
 use super::exchange::{JSON, Request, Response, WithHeader, error_text, method_not_allowed, parameter, whole};
 use crate::admin::health::{Health, State};
 
-/// The states that a readiness request may list in `?allow=`, so that they count as ready. The server does not serve
-/// all clients in these states. Allowing them is acceptable, because each occurs only if the operator has enabled it in
-/// the configuration.
+/// The states that count as ready if a readiness request lists them in `?allow=`. In these states the server does not
+/// serve all clients. They may still be allowed, because each occurs only if the operator has enabled it in the
+/// configuration.
 const ALLOWABLE: [State; 2] = [State::ReadOnly, State::LeaderOnly];
 
 /// The liveness probe. It fails only if a restart would help.

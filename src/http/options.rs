@@ -34,12 +34,12 @@ pub struct Options {
 pub enum Access {
     /// Nobody may run the command, because its `admin.*.enabled` setting is `false`.
     Nobody,
-    /// Only the super user may run the command. This applies if its `admin.*.enabled` setting is absent. The ACL of `/`
-    /// is ignored in that case, because by default any client can change it.
+    /// Only the super user may run the command. This applies if the command's `admin.*.enabled` setting is absent. The
+    /// ACL of `/` is then ignored, because by default any client can change that ACL.
     #[default]
     SuperUser,
-    /// The super user may run the command, and so may any identity that has all permissions in the ACL of `/`. An entry
-    /// for `world:anyone` does not count. This applies if the command's `admin.*.enabled` setting is `true`.
+    /// This variant applies if the command's `admin.*.enabled` setting is `true`. The super user may run the command,
+    /// and so may any identity that has all permissions in the ACL of `/`. An entry for `world:anyone` does not count.
     RootAcl,
 }
 
@@ -54,7 +54,7 @@ pub struct CommandOptions {
     pub interval: Duration,
     /// How the clients of `snapshot` and `restore` authenticate.
     pub auth: auth::Options,
-    /// Receives the audit records of `snapshot` and `restore`; `None`: no auditing.
+    /// The queue for the audit records of `snapshot` and `restore`, or `None` if auditing is off.
     pub audit: Option<Arc<audit::Queue>>,
     /// Where `snapshot?streaming=false` saves its file.
     pub backup_folder: PathBuf,
@@ -71,7 +71,7 @@ pub struct CommandOptions {
 pub struct AdminPort {
     /// The listen address.
     pub address: SocketAddr,
-    /// Whether the server must not start without this port. Otherwise it warns if it cannot open the port.
+    /// If true, startup fails when this port cannot be opened. If false, the server only logs a warning.
     pub is_required: bool,
     /// Whether the port speaks HTTP, HTTPS or both.
     pub transport: Transport,

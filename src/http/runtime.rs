@@ -28,7 +28,7 @@ const BACKLOG: u32 = 1024;
 /// megabytes each and count against a container's memory limit.
 const SOCKET_BUFFER_BYTES: usize = 64 << 10;
 
-/// Threads for work that blocks or takes long, such as formatting a large response.
+/// The maximum number of threads for blocking or slow work, such as formatting a large response.
 const WORKERS_MAX: usize = 4;
 
 /// Why the HTTP interfaces did not start.
@@ -52,8 +52,8 @@ pub struct HttpServer {
 }
 
 impl HttpServer {
-    /// Opens the ports and serves them. Until [`HttpServer::attach`], responses say that the server is starting.
-    /// Returns `None` if no port is open.
+    /// Opens the ports and serves requests on them. Until [`HttpServer::attach`] is called, the responses say that the
+    /// server is starting. Returns `None` if there is no port to serve.
     ///
     /// # Errors
     /// If the metrics port or a required admin port cannot be opened.
@@ -152,10 +152,10 @@ fn bind(options: &Options) -> Result<Vec<(Interface, listener::StdListener, Tran
 }
 
 fn run(runtime: Runtime, stopped: oneshot::Receiver<()>) {
-    // The worker threads inherit the priority.
+    // Lower this thread's priority first, so that the worker threads inherit the low priority.
     limits::lower_priority();
-    // Start the first worker now; workers never exit. Tokio would panic if it later had no worker and could not start
-    // one, for example because of a limit on threads or address space.
+    // Start one worker now. Workers never exit, so Tokio always has at least one. Tokio panics if it has no worker and
+    // cannot start one, for example because of a limit on threads or address space.
     drop(runtime.spawn_blocking(|| ()));
     let _ = runtime.block_on(stopped);
     // Shutdown must not wait for a worker that formats a large response.

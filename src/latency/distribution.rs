@@ -10,9 +10,9 @@ const PRECISION_BITS: u32 = 4;
 
 /// A [`Tally`] with quantiles. Values below 32 are exact.
 ///
-/// The server keeps one of these for each namespace (top-level znode). A [`Histogram`] would be too large and too slow
-/// for that. Buckets are allocated only up to the largest recorded value, so they take 0.6 KiB for values up to 255,
-/// and 2 KiB for values up to a million.
+/// The server keeps a `Distribution` for each namespace (top-level znode). A [`Histogram`] per namespace would be too
+/// large and too slow. A `Distribution` allocates buckets only up to its largest recorded value. The buckets take 0.6
+/// KiB for values up to 255, and 2 KiB for values up to a million.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Distribution {
     tally: Tally,
@@ -59,9 +59,11 @@ impl Distribution {
         &self.tally
     }
 
-    /// Returns the value at `quantile` (0 to 1), considering only the values added since `earlier`, an older copy of
-    /// `self`. Returns `None` if no values were added. If `earlier` has values that `self` lacks, `self` was reset in
-    /// between, so all its values are considered.
+    /// Returns the value at `quantile` (0 to 1) among the values added since `earlier`, which is an older copy of
+    /// `self`. Returns `None` if no values were added.
+    ///
+    /// If `earlier` has values that `self` lacks, `self` must have been reset since the copy was made. The function
+    /// then uses all values in `self`.
     pub fn quantile_since(&self, earlier: &Self, quantile: f64) -> Option<u64> {
         let count_at = |index| self.buckets.get(index).copied().unwrap_or(0);
         let has_restarted = earlier.buckets.iter().enumerate().any(|(index, count)| *count > count_at(index));

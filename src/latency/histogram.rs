@@ -31,7 +31,7 @@ impl Tally {
         self.record_n(value, 1);
     }
 
-    /// Adds `value` `count` times.
+    /// Adds `count` samples that all have the given `value`.
     pub fn record_n(&mut self, value: u64, count: u64) {
         if count == 0 {
             return;
@@ -94,8 +94,9 @@ impl Histogram {
         self.buckets.add(&other.buckets).expect("histograms of equal bounds");
     }
 
-    /// The values that were added after `earlier` was copied from this histogram. Their minimum and maximum are only as
-    /// exact as the buckets. If the histogram was reset in between, returns all its values.
+    /// Returns a histogram of the values added since `earlier`, which is an older copy of this histogram. The result's
+    /// minimum and maximum are only as exact as the buckets. If this histogram was reset after the copy was made, the
+    /// result has all its values.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         let mut buckets = self.buckets.clone();
@@ -124,7 +125,8 @@ impl Histogram {
         self.buckets.value_at_quantile(quantile).min(self.tally.max)
     }
 
-    /// The non-empty buckets in ascending order: the latencies that each covers, in microseconds, and its count.
+    /// Iterates over the non-empty buckets in ascending order. Each item is a bucket's range of latencies, in
+    /// microseconds, and its count.
     pub fn buckets(&self) -> impl Iterator<Item = (RangeInclusive<u64>, u64)> {
         self.buckets.iter_recorded().map(|bucket| {
             let last = bucket.value_iterated_to();

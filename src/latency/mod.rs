@@ -31,14 +31,14 @@
 //!   `log_write` is empty. Without `forceSync` there is no `sync`.
 //! - The clock is read only once for requests that arrive together. So if a client pipelines a burst of requests,
 //!   `decode` covers the whole burst, and the read requests in the burst are answered together.
-//! - Thread wake-ups between stages count in the operation's latency but in no stage.
+//! - The time to wake a thread between two stages is part of the operation's latency, but belongs to no stage.
 //! - If a client reads its responses slowly, the latency still ends at the first attempt to write the response.
 //! - `auth` and `sasl` are answered at once and not counted, as in Apache ZooKeeper. Unanswered requests (the
 //!   connection closed, the leader stepped down) are not counted either.
 //!
-//! **Milestones** ([`Milestones`]): Apache's transaction latencies, measured from the transaction's creation and
-//! reported in milliseconds under Apache's names. If another server created the transaction, they include the clock
-//! skew, as in Apache ZooKeeper.
+//! **Milestones** ([`Milestones`]) are Apache's transaction latencies. Each is measured from the transaction's
+//! creation, and reported in milliseconds under Apache's name for it. If another server created the transaction, the
+//! latency includes the clock skew between the two servers, as in Apache ZooKeeper.
 //!
 //! **Cost.** A histogram takes about 20 KiB. It keeps two significant digits from 1 µs to [`LATENCY_US_MAX`], and
 //! clamps longer times. It is allocated on its first value and never grows. Recording a value finds its bucket from the

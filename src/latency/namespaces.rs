@@ -50,8 +50,8 @@ impl<T: Default> Namespaces<T> {
         other.iter().for_each(|(key, value)| add(self.of_name(key.as_bytes()), value));
     }
 
-    /// Like `merge`, but the namespaces of `earlier` have priority. If there are too many namespaces, those of
-    /// `earlier` keep their own keys, and the excess ones of `self` share the key `_other`.
+    /// Like `merge`, but the namespaces of `earlier` have priority: they always keep their own keys. Namespaces of
+    /// `self` that no longer fit within the limit share the key `_other`.
     pub fn add_earlier(&mut self, earlier: &Self, add: impl Fn(&mut T, &T))
     where
         T: Clone,

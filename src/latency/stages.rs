@@ -44,8 +44,8 @@ named! {
     Stage {
         /// From the socket read until the request is parsed and dispatched.
         Decode = "decode",
-        /// From the time the request is passed to the replica until the replica closes the request's batch. On a
-        /// learner, the stage ends when the replica picks the request up to forward it.
+        /// Begins when the request is passed to the replica, and ends when the replica closes the batch that contains
+        /// it. On a learner, the stage ends when the replica takes the request to forward it to the leader.
         Queue = "queue",
         /// Writing a batch to the log.
         LogWrite = "log_write",

@@ -46,10 +46,10 @@ pub fn grants_all_by_name(entry: &AclEntry, identities: &[Id<'_>], options: &Opt
 /// If a client has more identities than this, the results of its permission checks are cached.
 pub(super) const FEW_IDENTITIES: usize = 16;
 
-/// The size in bytes up to which a client's identities count as short. An `auth` entry in an ACL expands to all of
-/// these identities. Normally each entry is expanded separately, as in Apache. If the identities exceed this size, or
-/// if there are more than `FEW_IDENTITIES`, the entries are first merged into one. The ACL then stores the identities
-/// only once.
+/// A client's identities count as short if they total at most this many bytes. Each `auth` entry in an ACL normally
+/// expands to a copy of all the client's identities, as in Apache. If the identities are not short, or if there are
+/// more than `FEW_IDENTITIES`, the `auth` entries are first merged into one. The ACL then stores the identities only
+/// once.
 const SHORT_IDENTITIES_BYTES: usize = 1024;
 
 /// The cached result of a permission check, together with the ACL that was checked. The cache uses the ACL's memory
@@ -209,16 +209,16 @@ pub fn fixup<'a>(
     Ok(AclList::from_entries(stored.iter()))
 }
 
-/// How many copies of the client's identities a stored ACL will contain. `brought` is the number of `auth` entries in
-/// the request's ACL. Normally each entry expands to one copy. The result is 1 if [`with_one_auth`] merges the entries
-/// first.
+/// Returns how many copies of the client's identities a stored ACL will contain. The argument `brought` is the number
+/// of `auth` entries in the request's ACL. Normally each entry expands to one copy. If [`with_one_auth`] merges the
+/// entries first, there is only one copy in total.
 pub(super) fn auth_entries(brought: usize, identities: &[Id<'_>]) -> usize {
     let is_long = || identities.iter().map(Acl::len_with).sum::<usize>() > SHORT_IDENTITIES_BYTES;
     if brought > 1 && (identities.len() > FEW_IDENTITIES || is_long()) { 1 } else { brought }
 }
 
-/// For a client with many or long identities, merges all `auth` entries into the first one. Otherwise each entry would
-/// store all identities again. The effective permissions do not change.
+/// If the client has many identities or long ones, merges all `auth` entries of the ACL into the first `auth` entry.
+/// Without the merge, each entry would store its own copy of all identities. The effective permissions do not change.
 fn with_one_auth<'l>(mut entries: Vec<Acl<'l>>, identities: &[Id<'_>]) -> Vec<Acl<'l>> {
     let is_auth = |acl: &Acl<'_>| acl.id.scheme == "auth";
     let auths = entries.iter().filter(|acl| is_auth(acl)).count();

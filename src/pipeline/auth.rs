@@ -173,7 +173,8 @@ pub(super) enum Scheme {
 }
 
 impl Scheme {
-    /// The provider of a scheme (`ProviderRegistry.getServerProvider`). `None` if it is unknown or disabled.
+    /// Returns the scheme called `name`, or `None` if that scheme is unknown or disabled (Apache's
+    /// `ProviderRegistry.getServerProvider`).
     pub(super) fn named(name: &str, options: &Options) -> Option<Self> {
         match name {
             "digest" if options.digest_enabled => Some(Self::Digest),
@@ -315,8 +316,8 @@ fn hash_buckets(entries: usize) -> u32 {
     buckets
 }
 
-/// Java's hash of an identity, which determines its position in Apache's set of identities: `Id.hashCode`, followed by
-/// `ConcurrentHashMap.spread`.
+/// Computes an identity's hash as Java does: `Id.hashCode`, followed by `ConcurrentHashMap.spread`. The hash determines
+/// the identity's position in Apache's set of identities.
 fn hash_of(id: &Id<'_>) -> u32 {
     let of_string =
         |text: &str| text.encode_utf16().fold(0_u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
@@ -325,7 +326,8 @@ fn hash_of(id: &Id<'_>) -> u32 {
     (hash ^ (hash >> 16)) & 0x7fff_ffff
 }
 
-/// The scheme and user of each identity for `whoAmI`, without the hash (`AuthUtil.getClientInfos`).
+/// Returns the scheme and the user name of each identity, for the `whoAmI` response. The user name does not include the
+/// password hash (`AuthUtil.getClientInfos`).
 pub(super) fn client_infos<'a>(
     identities: &'a [Id<'_>],
     options: &'a Options,

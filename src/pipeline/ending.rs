@@ -48,7 +48,8 @@ impl Pipeline {
         self.logged(header, ErrorCode::OK)
     }
 
-    /// The ephemerals that the next transaction deletes.
+    /// Returns the paths of the ephemerals to delete in the next step of closing `session`. Each step is one
+    /// transaction.
     fn next_ephemerals(&self, session: SessionId) -> Vec<String> {
         let (mut paths, mut len) = (Vec::new(), 0);
         for path in self.tree.view().ephemerals(session).take(self.options.ending_step.max(1)) {
@@ -63,9 +64,9 @@ impl Pipeline {
     }
 }
 
-/// Whether this transaction starts closing a session in several transactions (a "long end"). The start is marked by a
-/// createSession with a special cxid and a special timeout. Checking both values prevents forgery, because a client of
-/// an Apache follower cannot choose both.
+/// Whether this transaction begins a "long end", which closes a session in several steps. A long end begins with a
+/// `createSession` that has a special cxid and a special timeout. Checking both values prevents forgery, because a
+/// client of an Apache follower cannot choose both.
 pub fn begins_end(header: &TxnHeader, txn: &Txn<'_>) -> bool {
     header.cxid == BEGIN_CXID && matches!(txn, Txn::CreateSession { timeout_ms: ENDING_MS })
 }

@@ -63,8 +63,8 @@ pub struct Followed<'r> {
     pub txn: Txn<'r>,
     /// The result of applying the transaction to the local tree.
     pub applied: Applied,
-    /// The digest mismatch to report, if any. If several transactions in a row mismatch, only the first is reported.
-    /// Reporting starts again after a digest has matched or the state was replaced. All mismatches are
+    /// The digest mismatch to report, if any. If several transactions in a row have a mismatch, only the first is
+    /// reported. Reporting starts again after a digest has matched or the state was replaced. All mismatches are
     /// [counted](Pipeline::digest_mismatches).
     pub mismatch: Option<DigestMismatch>,
     /// Whether the local digest matched the leader's. Also true if no digest was compared.
@@ -73,13 +73,15 @@ pub struct Followed<'r> {
     /// Whether the transaction withdrew the key from which session passwords are derived. If so, clients with such
     /// passwords must reconnect; see [`Pipeline::owners_by_key`].
     pub withdraws_key: bool,
-    /// The connection to close, if the transaction closed the session of a client of this server, or began to close it
-    /// [in several steps](begins_end). The caller must first send the connection's queued replies.
+    /// The connection to close. It is set if the transaction closed a session whose client is connected to this server.
+    /// It is also set if the transaction began to close such a session [in several steps](begins_end). The caller must
+    /// send the connection's queued replies before closing it.
     pub closed: Option<Owner>,
 }
 
 impl Followed<'_> {
-    /// The code of an error transaction, otherwise OK. This is the leader's result, not the local tree's.
+    /// The error code if this is an error transaction, or OK for any other transaction. The code is the leader's
+    /// result, not the result of applying the transaction to the local tree.
     pub const fn err(&self) -> ErrorCode {
         match &self.txn {
             Txn::Error { err } => *err,
@@ -130,9 +132,9 @@ impl Pipeline {
     /// its term. `record` is encoded as in the log and in proposals. Changes that may trigger watches are appended to
     /// `changes`.
     ///
-    /// A digest mismatch is counted and reported but is not fatal, as in Apache's `DataTree.compareDigest`. A fatal
-    /// mismatch would prevent following an Apache leader. Its snapshots are fuzzy (taken while the tree changes), so
-    /// the digests can differ for a while.
+    /// As in Apache's `DataTree.compareDigest`, a digest mismatch is counted and reported but is not fatal. If it were
+    /// fatal, this server could not follow an Apache leader. Apache's snapshots are fuzzy (taken while the tree
+    /// changes), so the digests can differ for a while.
     ///
     /// An error transaction may repeat the last zxid: Apache's leader assigns no new zxid to a request that it cannot
     /// decode.
@@ -228,14 +230,15 @@ impl Pipeline {
     }
 }
 
-/// Appends the reply to a request that this server forwarded, built from the transaction that the request produced. The
-/// reply is identical to the one that [`Pipeline::process`] would write.
+/// Builds the reply to a request that this server forwarded, and appends it to `out`. The reply is derived from the
+/// request's transaction, and is identical to the one that [`Pipeline::process`] would write.
 ///
 /// This function does not build the reply to a createSession. Use [`Followed::created`] for that.
 pub fn answer_of(followed: &Followed<'_>, awaiting: &Awaiting, out: &mut Vec<u8>) -> Answered {
     let Followed { header, txn, applied, .. } = followed;
     let (xid, zxid) = (awaiting.xid, header.zxid);
-    // As in Apache, an error found before forwarding is used only if the leader also rejected the request.
+    // This server may have found an error before it forwarded the request. As in Apache, the client gets that error
+    // only if the leader also rejected the request.
     let err = match txn {
         Txn::Error { err } => awaiting.refused.unwrap_or(*err),
         Txn::Multi(_) if applied.subs.iter().any(|sub| sub.err == ErrorCode::SESSION_MOVED) => ErrorCode::SESSION_MOVED,

@@ -1,9 +1,9 @@
 //! Leading an ensemble and stepping down (Apache's `LeaderZooKeeperServer`, `LeaderSessionTracker`).
 //!
 //! The leader's newest state (the head) includes uncommitted transactions. When the leader's term ends, `step_down`
-//! keeps these transactions, whereas `rewind` rolls them back. A rollback resets the tree to an earlier version and
-//! resets the zxid. It also undoes session changes, using the journal that the session table keeps. No trace of these
-//! transactions then remains for the next term.
+//! keeps these transactions, whereas `rewind` rolls them back. A rollback resets the tree and the zxid to an earlier
+//! version. It also uses the session table's journal to undo session changes. After a rollback, no trace of these
+//! transactions remains for the next term.
 //!
 //! Invariants:
 //! - Every forwarded write produces a transaction with the request's session and xid, because the learner waits for
@@ -89,9 +89,9 @@ impl Pipeline {
         self.sessions.at(zxid)
     }
 
-    /// Steps down but keeps uncommitted transactions: they are in the log, and the next leader commits or truncates
-    /// them. Discards the undo information, switches sessions to learner mode, and sets the zxid to that of the last
-    /// transaction. Safe to call on a server that is not the leader.
+    /// Steps down as leader. Uncommitted transactions are kept, because they are in the log and the next leader will
+    /// commit or truncate them. The pipeline discards its undo information, switches the sessions to learner mode, and
+    /// sets its zxid to that of the last transaction. The call is safe on a server that is not the leader.
     pub fn step_down(&mut self, mono: Instant) {
         let newest = self.tree.view().zxid();
         self.end_term(newest, mono);
@@ -141,17 +141,19 @@ impl Pipeline {
         self.sessions.replace(std::iter::empty(), mono);
         self.end_term(last, mono);
         self.sessions.replace(sessions, mono);
-        // The new state may list one of this server's local sessions as global, because its upgrade was committed.
+        // One of this server's local sessions may have been upgraded to a global session in the new state. If so, drop
+        // the local entry.
         self.forget_local_where_global();
     }
 
-    /// Processes a request forwarded by a learner. Writes no reply: every write becomes a transaction, from which the
-    /// learner builds the reply. Other requests have no effect, and the caller handles `sync`. For createSession, the
-    /// learner chooses the session id and sends the negotiated timeout as the body.
+    /// Processes a request forwarded by a learner. This function produces no reply: every write becomes a transaction,
+    /// and the learner builds the reply from that transaction. Requests that are not writes have no effect here. The
+    /// caller must handle `sync` itself. For `createSession`, the learner chooses the session id and sends the
+    /// negotiated timeout as the request body.
     ///
-    /// `request.owner` identifies the link to the forwarding learner ([`Owner::learner`]). On the leader, that link is
-    /// the owner of the session. The value [`Owner::BARRED`] instead marks a request that the learner was not allowed
-    /// to forward. Such a request is not executed and produces only a SESSION_MOVED error.
+    /// `request.owner` normally identifies the link to the forwarding learner ([`Owner::learner`]). The leader treats
+    /// that link as the owner of the session. If the learner was not allowed to forward the request, `request.owner` is
+    /// [`Owner::BARRED`]. The request is then not executed and produces only a SESSION_MOVED error.
     pub fn process_forwarded(
         &mut self,
         now: WallTime,
@@ -206,9 +208,11 @@ impl Pipeline {
     }
 
     /// Checks, on behalf of a learner, that a reconnecting client's session is still valid
-    /// (`Leader.revalidateSession`). If so, the link to that learner becomes the session's owner, and the previous
-    /// owner is returned. If the previous owner is a client connection, the caller must close it. If it is the link to
-    /// another learner, the caller must notify that learner.
+    /// (`Leader.revalidateSession`). If it is valid, makes the learner's `link` the session's owner and returns the
+    /// previous owner.
+    ///
+    /// If the previous owner is a client connection, the caller must close that connection. If the previous owner is
+    /// another learner's link, the caller must notify that learner.
     ///
     /// # Errors
     /// If the session has ended.

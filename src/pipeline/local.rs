@@ -1,4 +1,4 @@
-//! Sessions that are not replicated, or not yet:
+//! Sessions that are never replicated, or are not replicated yet:
 //! - local sessions and their upgrade (Apache's `UpgradeableSessionTracker`,
 //!   `QuorumZooKeeperServer.checkUpgradeSession`);
 //! - sessions that a learner has requested from the leader;
@@ -52,9 +52,9 @@ pub enum Route {
     Answered(Done),
     /// Forward the request to the leader.
     Forward {
-        /// The session timeout, if the local session must first be upgraded to a global one. In that case the caller
-        /// must forward a createSession before the request. The createSession is for the same session, has xid 0, and
-        /// has this timeout as its body.
+        /// `Some` if the local session must first be upgraded to a global one. The value is the session timeout. The
+        /// caller must then forward a createSession before the request. That createSession is for the same session, has
+        /// xid 0, and has the timeout as its body.
         upgrade_ms: Option<i32>,
         /// An error that this server has already found in the request. The caller stores it in
         /// [`Awaiting::refused`](super::Awaiting::refused).
@@ -142,8 +142,8 @@ impl Pipeline {
         }
     }
 
-    /// Records that the client on `owner` was active at the time `heard`. Works for global and local sessions, and for
-    /// sessions whose `createSession` has not been applied here yet.
+    /// Notes that the client on the connection `owner` was active at the time `heard`. The session may be global or
+    /// local. It may also be a session whose `createSession` has not been applied here yet.
     ///
     /// # Errors
     /// If the session has ended or moved to another connection. The caller must then close the connection `owner`.
@@ -231,8 +231,9 @@ impl Pipeline {
         (timeout_ms, owner)
     }
 
-    /// On a learner: decides whether a client request must be forwarded to the leader. If not, writes the reply. `sync`
-    /// is forwarded like a write but produces no transaction.
+    /// On a learner: decides whether a client request must be forwarded to the leader. If the learner can answer the
+    /// request itself, this function writes the reply. A `sync` request is forwarded like a write, but produces no
+    /// transaction.
     pub fn route(&mut self, request: &Request<'_>, reply: &mut Vec<u8>) -> Route {
         let forward = |upgrade_ms, refused| Route::Forward { upgrade_ms, refused };
         match request.op {
@@ -337,9 +338,9 @@ impl Pipeline {
         }
     }
 
-    /// On a read-only server: answers a request that is not [a read](super::read::is_read)
-    /// (`ReadOnlyRequestProcessor`). Rejects everything except closing a local session. In read-only mode all new
-    /// sessions are [local](Self::create_local_session), regardless of the configuration.
+    /// On a read-only server: answers a request that is not [a read](super::read::is_read), like Apache's
+    /// `ReadOnlyRequestProcessor`. Every such request is rejected, unless it closes a local session. In read-only mode
+    /// all new sessions are [local](Self::create_local_session), regardless of the configuration.
     pub fn process_read_only(&mut self, request: &Request<'_>, reply: &mut Vec<u8>) -> Done {
         match request.op {
             OpCode::CLOSE_SESSION if self.is_local(request.session) => self.close_local(request, reply),

@@ -10,7 +10,8 @@
 //! Invariants:
 //! - A request consumes at most one zxid, and a record is logged if and only if it consumes one. Zxids are therefore
 //!   contiguous in the log, and replay gives the same tree and digest.
-//! - A rejected write changes nothing. It is still logged as an error, because Apache's followers rely on that.
+//! - A rejected write changes nothing. It is still logged, as an error transaction, because Apache's followers rely on
+//!   that record.
 //! - The applied transaction is identical to the logged one.
 //!
 //! In an ensemble, the leader's pipeline creates transactions and the others apply them. The role can change at any
@@ -91,15 +92,15 @@ pub struct Options {
     pub emulate_353: bool,
     /// `enforceQuota`: whether writes that exceed a hard quota are rejected.
     pub enforce_quota: bool,
-    /// Whether reconfiguration is allowed (`reconfigEnabled`). A standalone server always rejects a reconfiguration, so
-    /// there this setting only determines the error code.
+    /// Whether reconfiguration is allowed (`reconfigEnabled`). A standalone server rejects every reconfiguration. On
+    /// such a server, this setting only determines the error code.
     pub reconfig_enabled: bool,
     /// `closeSessionTxn.enabled`: whether a `closeSession` record lists the deleted ephemerals (ZOOKEEPER-3145).
     pub close_session_txn: bool,
     /// How many ephemerals one transaction deletes when a session ends. A session with more takes several transactions.
     pub ending_step: usize,
-    /// Maximum ACL length in bytes (`jute.maxbuffer`). No request contains a longer ACL, but expanding `auth` can
-    /// produce one.
+    /// Maximum ACL length in bytes (`jute.maxbuffer`). The ACL in a request is never longer, but it can grow past this
+    /// limit when its `auth` entries are replaced with the client's identities.
     pub acl_bytes_max: usize,
     /// The maximum length of a transaction, in bytes. An ACL with `auth` entries grows with the client's identities, so
     /// a transaction can be longer than its request. It must still be short enough for the log and for Apache's
@@ -111,8 +112,8 @@ pub struct Options {
     pub session_timeout_max_ms: i32,
     /// `znode.container.maxNeverUsedIntervalMs`: how long a container may wait for its first child; 0 for no limit.
     pub container_never_used_max_ms: i64,
-    /// The leader steps down after this many transactions, unless the zxid counter runs out first. Lets tests and the
-    /// simulator reach the end of an epoch.
+    /// The leader steps down after this many transactions, or earlier if the zxid counter runs out. A low value lets
+    /// tests and the simulator reach the end of an epoch.
     pub epoch_txns_max: u32,
 }
 
@@ -184,8 +185,8 @@ pub struct Done {
     /// Whether to close the connection after the reply, because the session has ended or moved, or the operation is
     /// unknown.
     pub close: bool,
-    /// If this request ended a session: the connection that owns that session. The caller must close this connection,
-    /// which may differ from the one that sent the request.
+    /// If this request ended a session, this is the connection that owns the session. The caller must close that
+    /// connection. It can differ from the connection that sent the request.
     pub ended: Option<Owner>,
 }
 
@@ -245,8 +246,8 @@ pub struct Pipeline {
     /// Sessions whose client is connected to this server, but whose createSession has not been applied here yet. There
     /// is at most one entry per client.
     awaited: BTreeMap<SessionId, Awaited>,
-    /// `quorum` lists the ensemble's members and synced servers. The leader supplies it so that the next `reconfig`
-    /// request can be validated. If that request is valid, its new configuration is stored in `reconfigured`.
+    /// The ensemble's members and synced servers. The leader supplies them so that the pipeline can validate the next
+    /// `reconfig` request. If the request is valid, its new configuration is stored in the `reconfigured` field.
     quorum: Option<QuorumView>,
     reconfigured: Option<Arc<Membership>>,
     digest_mismatches: u64,
@@ -438,7 +439,8 @@ impl Pipeline {
         self.close(now, session, cxid, sink)
     }
 
-    /// Deletes a container or TTL znode from [`Self::container_candidates`] if it is still empty. Writes no reply.
+    /// Deletes the container or TTL znode at `path` if it is still empty. `path` comes from
+    /// [`Self::container_candidates`]. Writes no reply.
     pub fn delete_container(&mut self, now: WallTime, path: &str, sink: &mut Sink<'_>) -> Done {
         let state = SessionState::of(Ok(()));
         let prep = Prep::new(self.tree.view(), &self.options, &[], SessionId::NONE, state);
@@ -562,7 +564,7 @@ impl Pipeline {
     }
 
     /// Answers a `sync` request immediately, because the pipeline has already applied all earlier writes of the
-    /// session. The caller (the replica) decides how long to hold the reply back for the log or for other servers.
+    /// session. The caller (the replica) decides how long the reply must wait for the log or for other servers.
     fn sync(&mut self, request: &Request<'_>, sink: &mut Sink<'_>) -> Done {
         if let Err(err) = self.session_state(request).any {
             return Done { close: true, ..self.unlogged(err) };
@@ -582,12 +584,12 @@ impl Pipeline {
     }
 
     fn close(&mut self, now: WallTime, session: SessionId, cxid: i32, sink: &mut Sink<'_>) -> Done {
-        // Like Apache, do not check which connection owns the session. No request can follow a close, and an expiry has
-        // no connection to check.
+        // Like Apache, do not check which connection owns the session. The check is not needed, because no request can
+        // follow a close. When a session expires, there is also no connection to check.
         self.sessions.set_closing(session);
         let header = self.next_header(now, session, cxid, OpCode::CLOSE_SESSION);
         // The record has no list of ephemerals if `closeSessionTxn.enabled` is off or the list is too long. Each server
-        // then looks them up in its own tree.
+        // then looks up the session's ephemerals in its own tree.
         let paths = self.closed_paths_len(session).map(|_| {
             let mut paths: Vec<Cow<'static, str>> =
                 self.tree.view().ephemerals(session).map(|path| Cow::Owned(path.to_owned())).collect();
@@ -601,7 +603,7 @@ impl Pipeline {
         Done { ended, ..self.logged(header, ErrorCode::OK) }
     }
 
-    /// Assigns the next zxid. The caller must then commit a transaction with this header.
+    /// Returns a transaction header with the next zxid. The caller must then commit a transaction with this header.
     fn next_header(&mut self, time: WallTime, session: SessionId, cxid: i32, op: OpCode) -> TxnHeader {
         assert!(!self.is_epoch_full(), "the epoch is full at {}: a leader must step down before this", self.zxid);
         // As in Apache, a standalone server lets the counter overflow into the next epoch.
@@ -694,7 +696,7 @@ impl Pipeline {
                 SessionState { any: Ok(()), global: Err(global) }
             }
             Err(SessionError::Unknown) => {
-                // Accept an unknown session if another server created its id, because it may be a local session of that
+                // Accept an unknown session if its id was created by another server. It may be a local session on that
                 // server.
                 let is_foreign =
                     ensemble.local_sessions && (request.session.0 >> 56) & 0xFF != ensemble.server_id.0 & 0xFF;
@@ -722,8 +724,8 @@ impl Pipeline {
     }
 }
 
-/// Why a request failed validation. `Refused` always creates an error transaction. `Undecodable` creates one only if a
-/// learner forwarded the request.
+/// Why a request failed validation. A `Refused` request always becomes an error transaction. An `Undecodable` request
+/// becomes one only if a learner forwarded it.
 enum NotPrepared {
     Undecodable,
     Refused(ErrorCode),
@@ -732,7 +734,8 @@ enum NotPrepared {
 impl From<DecodeError> for NotPrepared {
     fn from(error: DecodeError) -> Self {
         match error {
-            // Log an error transaction, as Apache does: it detects a null ACL id only after it has assigned a zxid.
+            // A null ACL id produces an error transaction in the log, as in Apache. Apache detects the null id only
+            // after it has assigned a zxid to the request.
             DecodeError::NullId => Self::Refused(ErrorCode::MARSHALLING_ERROR),
             _ => Self::Undecodable,
         }

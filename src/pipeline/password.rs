@@ -37,9 +37,9 @@ impl Pipeline {
         self.keys.secret = Some(secret);
     }
 
-    /// On a learner: records whether the leader can use a session key. A leader that cannot may be an Apache server. In
-    /// that case the learner suspends the key and computes passwords as Apache does, so that its clients can reconnect
-    /// to Apache servers.
+    /// On a learner: records whether the leader can use a session key. If the leader cannot use one, it may be an
+    /// Apache server. The learner then suspends the key and computes passwords as Apache does, so that its clients can
+    /// reconnect to Apache servers.
     pub fn set_leaders_key_use(&mut self, key: KeyUse) {
         self.keys.is_suspended = key == KeyUse::Unable;
     }
@@ -68,8 +68,8 @@ impl Pipeline {
         }
     }
 
-    /// The key with which this server computes and checks passwords. It is the replicated key, but is treated as
-    /// withdrawn if this server does not use keys or has suspended their use.
+    /// Returns the replicated key, with which this server computes and checks passwords. If this server does not use
+    /// keys or has suspended their use, the returned copy is marked as withdrawn.
     fn session_key(&self) -> Option<SessionKey> {
         let is_used = self.keys.secret.is_some() && !self.keys.is_suspended;
         self.tree.view().session_key().map(|key| if is_used { key } else { key.withdrawn() })
@@ -85,8 +85,8 @@ impl Pipeline {
         Passwords(self.session_key()).accept(session, given)
     }
 
-    /// Whether the session's password may depend on a transaction that this learner has not received yet. Such a
-    /// transaction activates or withdraws the key from which passwords are derived.
+    /// Whether this learner may be unable to check the session's password on its own. Passwords are derived from a key.
+    /// The learner may not yet have received the transaction that activates or withdraws this key.
     pub(super) fn may_leader_know_better(&self, session: SessionId) -> bool {
         let is_used = self.keys.secret.is_some() && !self.keys.is_suspended;
         is_used && generation_of(session).is_some() && !self.is_local(session)
@@ -125,7 +125,7 @@ impl Pipeline {
         Some(SessionKey { secret, generation, stage: KeyStage::InUse })
     }
 
-    /// Activates and returns a session key if this is a standalone server without an active key. Call it before
+    /// On a standalone server without an active session key, activates a key and returns it. Call this function before
     /// creating a session. The `createSession` transaction must carry the returned key.
     pub(super) fn take_first_key(&mut self) -> Option<SessionKey> {
         if self.ensemble.is_some() || self.key_use() != KeyUse::Unused {

@@ -9,7 +9,8 @@ pub const CONFIG_PATH: &str = "/zookeeper/config";
 /// System znodes, which cannot be deleted (`DataTree.isSpecialPath`).
 const SPECIAL: [&str; 4] = ["/", "/zookeeper", "/zookeeper/quota", CONFIG_PATH];
 
-/// The parent path for a create, before full validation (`validatePathForCreate`). `None` means BAD_ARGUMENTS.
+/// Returns the parent of the znode to create (Apache's `validatePathForCreate`). The path is not fully validated yet.
+/// Returns `None` if it has no slash or contains a NUL. The request must then fail with BAD_ARGUMENTS.
 pub(super) fn parent_for_create(path: &str) -> Option<&str> {
     match memrchr(b'/', path.as_bytes()) {
         Some(_) if memchr(0, path.as_bytes()).is_some() => None,

@@ -3,8 +3,9 @@
 //! A [`Prep`] reads the newest state of the tree and never modifies it. The checks run in the same order as Apache's,
 //! because the order determines which error a client sees.
 //!
-//! An operation in a multi must see the effects of earlier operations, which are not in the tree yet. A small temporary
-//! overlay of pending znodes holds them. A multi that fails at its last operation has therefore changed nothing.
+//! An operation in a multi must see the effects of earlier operations. Those effects are kept in a small temporary
+//! overlay of pending znodes, not in the tree. So even a multi that fails at its last operation leaves the tree
+//! unchanged.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -62,7 +63,8 @@ struct Pending {
     acl: Arc<AclEntry>,
 }
 
-/// The state of a znode, borrowed from the overlay or the tree.
+/// The state of a znode. It is borrowed from the tree, or from a `Pending` if an earlier operation of the multi changed
+/// the znode.
 struct Seen<'a> {
     version: i32,
     cversion: i32,
@@ -91,8 +93,9 @@ pub(super) struct Prep<'p> {
     options: &'p Options,
     identities: &'p [Id<'static>],
     session: SessionId,
-    /// The results of the session checks. They are computed once per request. An error is returned only at the step of
-    /// the validation where Apache checks the session, so that clients see the same error codes.
+    /// The results of the session checks, which run once per request. A failed check is not reported at once.
+    /// Validation returns its error at the step where Apache checks the session, so that clients see the same error
+    /// codes as with Apache.
     session_state: SessionState,
     verdicts: Verdicts,
     /// How many more bytes of ACLs this request may use.
@@ -295,7 +298,8 @@ impl<'p> Prep<'p> {
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
         let acl = self.fixup_acl(&request.acl)?;
-        // setACL cannot be part of a multi, so there is no overlay to consult.
+        // Read the tree directly. setACL cannot be part of a multi, so there are no pending changes from earlier
+        // operations.
         let znode = self.view.znode(&request.path).ok_or(ErrorCode::NO_NODE)?;
         let present = self.view.acl(znode.acl_id());
         self.may(present, Perms::ADMIN)?;
@@ -332,8 +336,9 @@ impl<'p> Prep<'p> {
         self.may(self.view.acl(znode.acl_id()), Perms::WRITE)
     }
 
-    /// Fails with MARSHALLING_ERROR if the request's path was null. Call it only for operations in which Apache throws
-    /// an exception on a null path. In the other operations, Apache treats null as an invalid path.
+    /// Fails with MARSHALLING_ERROR if the request's path was null. Call this function only for operations in which
+    /// Apache throws an exception on a null path. The other operations do not need it, because Apache treats their null
+    /// path as an ordinary invalid path.
     const fn path_is_there(&self) -> Result<(), ErrorCode> {
         if self.is_path_null { Err(ErrorCode::MARSHALLING_ERROR) } else { Ok(()) }
     }
@@ -342,7 +347,8 @@ impl<'p> Prep<'p> {
         self.verdicts.check(entry, wanted, self.identities, &self.options.auth)
     }
 
-    /// Returns the ACL to store. The ACLs of a request must together fit in one transaction.
+    /// Validates `list` and returns the ACL that will be stored. All ACLs of a request share one size limit, because
+    /// they must fit in one transaction.
     fn fixup_acl<'a>(&mut self, list: &AclList<'a>) -> Result<AclList<'a>, ErrorCode> {
         let bytes_max = self.options.acl_bytes_max.min(self.acl_bytes_left);
         let acl = acl::fixup(list, self.identities, &self.options.auth, bytes_max, |text| self.view.hash(text))?;
@@ -412,8 +418,8 @@ fn next_version(present: i32, expected: i32) -> Result<i32, ErrorCode> {
 }
 
 /// Determines the type of each operation in a multi from both its header and its create flags, as Apache's
-/// `MultiOperationRecord` and `Op` do. Returns `None` if Apache cannot decode the operations, which is a marshalling
-/// error for the whole request.
+/// `MultiOperationRecord` and `Op` do. Returns `None` if Apache would fail to decode the operations. The whole request
+/// then fails with a marshalling error.
 ///
 /// In an ensemble, create2 becomes create, because Apache followers without the fix for ZOOKEEPER-4026 (such as 3.8.0)
 /// would drop a transaction that contains create2. The client still gets a create2 result: the server that replies
@@ -424,7 +430,8 @@ pub(super) fn normalize_multi(ops: &mut [MultiOp<'_>], is_ensemble: bool) -> Opt
             MultiOp::Create(op, request) => {
                 let mode = request.mode();
                 if *op == OpCode::CREATE_TTL {
-                    // An operation with invalid flags becomes a plain create, which then rejects the flags.
+                    // If the flags are invalid, the operation becomes a plain create. The validation of that create
+                    // rejects the flags later.
                     match mode {
                         Some(CreateMode::Ttl(_) | CreateMode::SequentialTtl(_)) => {}
                         Some(CreateMode::Container) => (*op, request.ttl_ms) = (OpCode::CREATE_CONTAINER, -1),

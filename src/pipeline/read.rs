@@ -1,5 +1,5 @@
-//! Reads and watches, answered from one version of the tree (the reading half of Apache's `FinalRequestProcessor`, and
-//! `DataTree.setWatches`).
+//! Answers read requests and sets watches, using one version of the tree. This corresponds to the read path of Apache's
+//! `FinalRequestProcessor`, and to `DataTree.setWatches`.
 //!
 //! [`answer`] appends one complete reply frame and sets the requested watches. The read and the watch use the same
 //! version of the tree. The caller triggers watches for the changes of newer versions only after this call. So a client
@@ -139,7 +139,8 @@ pub fn answer(
             if !matches!(refused, Refused::Midway) {
                 out.truncate(body_start);
                 if out.capacity() - out.len() > MULTI_READ_BYTES_MAX / 2 {
-                    // Shrink the buffer after discarding a huge reply: memory accounting ignores unused capacity.
+                    // A huge reply was just discarded. Shrink the buffer, because memory accounting does not count
+                    // unused capacity.
                     out.shrink_to_fit();
                 }
             }
@@ -224,8 +225,8 @@ impl<'a> Answer<'a> {
         Ok(())
     }
 
-    /// Answers all reads except `getData` and `exists`. It is not inlined, because its large stack frame would slow
-    /// down those two. The same applies to [`Self::set_watches`].
+    /// Answers all reads except `getData` and `exists`. This function is not inlined, because its large stack frame
+    /// would slow down `getData` and `exists`. [`Self::set_watches`] is not inlined for the same reason.
     #[inline(never)]
     fn other_body(&mut self, op: OpCode, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
         match op {
@@ -357,7 +358,8 @@ impl<'a> Answer<'a> {
         Ok(())
     }
 
-    /// Restores the watches of a reconnecting client. A watch whose event the client missed fires immediately instead.
+    /// Restores the watches of a reconnecting client. If the client has missed a watch's event, that watch is not
+    /// restored but fires immediately.
     ///
     /// [`Answer::watch`] may reject a watch. A rejected one-shot watch fires immediately, as if the client had missed
     /// its event. The client then repeats its read to set the watch again, and that read returns the error. This does

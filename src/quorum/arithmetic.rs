@@ -2,8 +2,8 @@
 //!
 //! Safety depends on one property: any two quorums of a configuration share a server.
 //!
-//! Sources: `QuorumMaj`, `QuorumHierarchical` and `SyncedLearnerTracker`. The last of these counts only voting members.
-//! In this module, the caller passes the voters to every check, so a non-voter can never be counted.
+//! Sources: Apache's `QuorumMaj`, `QuorumHierarchical` and `SyncedLearnerTracker`. `SyncedLearnerTracker` counts only
+//! voting members. This module also never counts a non-voter, because the caller passes the voters to every check.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +37,7 @@ impl Quorums {
     /// Whether the servers in `acks` form a quorum. Servers that are not in `voters` are ignored.
     ///
     /// In a hierarchy, a group's total weight includes all its servers, even non-voters. A group with weight 0 is
-    /// ignored, also when counting the groups.
+    /// ignored and does not count towards the number of groups.
     pub fn contains_quorum(&self, voters: &BTreeSet<ServerId>, acks: impl IntoIterator<Item = ServerId>) -> bool {
         let acks: BTreeSet<_> = acks.into_iter().filter(|id| voters.contains(id)).collect();
         match self {
@@ -137,7 +137,8 @@ mod tests {
         assert!(!quorums.contains_quorum(&voters, list(&[1, 2, 3])));
     }
 
-    /// Checks quorum intersection for all pairs of sets in all small hierarchies with these weights.
+    /// Checks that every pair of quorums has a server in common. The test uses six servers, both with majority quorums
+    /// and with three groups under several assignments of weights.
     #[test]
     fn any_two_quorums_share_a_server() {
         for weights in [vec![], vec![(1, 0)], vec![(1, 3), (4, 0)], vec![(5, 0), (6, 0)], vec![(2, 2), (3, 5)]] {

@@ -1,14 +1,15 @@
 //! The iteration order of a `java.util.HashMap` with integer keys.
 //!
 //! Apache's configuration text lists members in this order. Small ids come in ascending order, but larger ones may not:
-//! in an ensemble of three servers, 17 comes before 2. Within a hash bucket Java uses insertion order, which depends on
-//! all lines of zoo.cfg. This module puts the smaller id first instead. That difference is only cosmetic, because every
-//! server parses the text into a map.
+//! in an ensemble of three servers, 17 comes before 2.
+//!
+//! Within a hash bucket, Java uses insertion order, which depends on all lines of zoo.cfg. This module sorts each
+//! bucket by id. The difference from Java is only cosmetic, because every server parses the text into a map.
 
 /// The initial table size.
 const TABLE_MIN: usize = 16;
-/// Java also doubles the table when one bucket exceeds this many entries, but only while the table has fewer than
-/// `TREE_TABLE_MIN` buckets.
+/// Java doubles the table when it is more than three quarters full. While the table has fewer than `TREE_TABLE_MIN`
+/// buckets, Java also doubles it when one bucket exceeds this many entries.
 const BUCKET_MAX: usize = 8;
 const TREE_TABLE_MIN: usize = 64;
 

@@ -1,7 +1,8 @@
 //! An ensemble configuration (members, quorum rule and version) and its conversion to and from Apache's text format.
 //!
-//! The text is Apache's `QuorumVerifier.toString`. It appears in every election notification, in NEWLEADER and in
-//! `/zookeeper/config`. Members with the same configuration lines write the same bytes.
+//! The text is the output of Apache's `QuorumVerifier.toString`. It appears in every election notification, in
+//! NEWLEADER and in `/zookeeper/config`. Two servers that have the same configuration lines produce exactly the same
+//! text.
 //!
 //! A [`Membership`] parsed here or by `config` has at least one participant and at most [`MEMBERS_MAX`] members. With
 //! hierarchical quorums, every participant has a group and a weight.
@@ -88,17 +89,20 @@ impl Membership {
         self.members == other.members && self.quorums == other.quorums
     }
 
-    /// Whether a `reconfig` created this configuration version. Such a version is a zxid with a nonzero counter.
-    /// Checking only for a nonzero version would be wrong. A hand-written configuration has version 0, but the first
-    /// leader replaces that with the zxid of its epoch and counter 0, without changing any member (ZOOKEEPER-1783).
-    /// Older Apache leaders do so even if `reconfigEnabled` is false.
+    /// Whether a `reconfig` created this configuration version. A version that a `reconfig` created is a zxid with a
+    /// nonzero counter.
+    ///
+    /// It is not enough to check that the version is nonzero. A hand-written configuration has version 0, but the first
+    /// leader replaces that version without changing any member (ZOOKEEPER-1783). The new version is the zxid with the
+    /// leader's epoch and counter 0. Older Apache leaders replace the version even if `reconfigEnabled` is false.
     pub const fn is_reconfiguration(version: i64) -> bool {
         Zxid(version).counter() != 0
     }
 
     /// Whether `other` describes an ensemble at different addresses, as happens when data is copied or restored to
-    /// other machines. Normally only the addresses of server `my_id` are compared. That is impossible if its `server.N`
-    /// line has a wildcard host. In that case the result is true only if all other servers have different addresses.
+    /// other machines. Normally only the addresses of server `my_id` are compared. But a wildcard host cannot be
+    /// compared. If the `server.N` line of `my_id` has one, the result is true only if all other servers have different
+    /// addresses.
     pub fn has_moved(&self, my_id: ServerId, other: &Self) -> bool {
         let moves = |id: &ServerId| self.members.get(id)?.has_moved(other.members.get(id)?);
         moves(&my_id).unwrap_or_else(|| {
@@ -222,8 +226,8 @@ fn number(text: &str) -> Result<i64, QuorumError> {
 mod tests {
     use super::*;
 
-    /// Pairs of configuration text and the `toString` output that Apache's `QuorumMaj` or `QuorumHierarchical` produced
-    /// for it (zookeeper.jar 3.8.0, Java 17).
+    /// Each pair holds a configuration text and Apache's output for that text. The output comes from `toString` of
+    /// `QuorumMaj` or `QuorumHierarchical` (zookeeper.jar 3.8.0, Java 17).
     const JAVA: &[(&str, &str)] = &[
         (
             "server.1=127.0.0.1:2888:3888\nserver.2=127.0.0.1:2889:3889\nserver.3=127.0.0.1:2890:3890:observer",

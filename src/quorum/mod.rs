@@ -9,7 +9,7 @@
 //! - `arithmetic`: which sets of servers are quorums.
 //! - `membership`: a whole configuration and its text format.
 //! - `change`: applying a `reconfig` request.
-//! - `java_order`: Java's member order, which the text must follow.
+//! - `java_order`: the order in which Java lists the members. The text format must use the same order.
 
 mod arithmetic;
 mod change;

@@ -24,7 +24,7 @@ impl ConnectionId {
         if next == 0 { 1 } else { next }
     }
 
-    /// Packs the id for the session table.
+    /// Packs the connection id into an `Owner`, the form in which the session table stores it.
     pub const fn owner(self) -> Owner {
         Owner(((self.shard as u64) << 56) | ((self.generation as u64) << 32) | self.slot as u64)
     }

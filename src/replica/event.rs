@@ -58,7 +58,8 @@ pub enum Event {
     /// A timer event, sent several times per tick.
     Tick,
 
-    /// The configurations are durable. Sent once per [`Action::Configure`].
+    /// The ensemble configurations (committed and proposed) are durable. This event is sent once per
+    /// [`Action::Configure`].
     Configured,
     /// Saving the ensemble configurations failed. A restart would use the previously saved ones.
     ConfigureFailed,
@@ -78,13 +79,15 @@ pub enum Event {
     LinkOpened(LinkId, SocketAddr),
     /// Bytes received from a learner.
     LinkBytes(LinkId, Vec<u8>),
-    /// Another part of the snapshot requested by [`Action::SnapshotToLink`] was sent to the learner.
+    /// The learner was sent another part of the snapshot that [`Action::SnapshotToLink`] requested.
     LinkProgress(LinkId),
-    /// The kernel has accepted everything queued for the learner before [`Action::TellWhenSent`].
+    /// The answer to [`Action::TellWhenSent`]. The kernel has accepted all data that was queued for the learner at the
+    /// time of that action.
     LinkSent(LinkId),
     /// A learner's connection was closed.
     LinkClosed(LinkId),
-    /// The addresses of a member ([`Action::LookUpMember`]); none if they could not be looked up in time.
+    /// The addresses of a member, in answer to [`Action::LookUpMember`]. The list is empty if they could not be looked
+    /// up in time.
     MemberAddresses(ServerId, Vec<IpAddr>),
     /// The connection to the leader is established ([`Action::Dial`]).
     LeaderConnected(DialId),
@@ -137,7 +140,8 @@ pub enum Action {
     Listen(bool),
     /// Send to a learner.
     ToLink(LinkId, Vec<u8>),
-    /// Send this state to a learner in Apache's snapshot format, in order with everything else on the link.
+    /// Send a snapshot to a learner, in Apache's format. The snapshot must keep its place in the order of the messages
+    /// on this link.
     SnapshotToLink {
         /// The link to the learner that receives the snapshot.
         link: LinkId,
@@ -149,9 +153,9 @@ pub enum Action {
         /// the snapshot includes the transaction of a reconfiguration, and the new configuration is not active yet.
         configuration: Option<Arc<Membership>>,
     },
-    /// Send a learner the log records in the range (`after`, `through`], in order with everything else on this link.
-    /// Encode each with [`put_committed`](crate::wire::quorum::put_committed). The records are durable. If they cannot
-    /// be read, close the connection and report [`Event::LinkClosed`].
+    /// Send a learner the log records in the range (`after`, `through`]. Keep them in order with the other data sent on
+    /// this link. Encode each record with [`put_committed`](crate::wire::quorum::put_committed). The records are
+    /// durable. If they cannot be read, close the connection and report [`Event::LinkClosed`].
     LogToLink {
         /// The link to the learner that receives the records.
         link: LinkId,

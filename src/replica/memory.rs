@@ -1,5 +1,6 @@
-//! Refuses writes that add data while memory is low, just as the server does when its disk is full. Otherwise an
-//! allocation would eventually fail, or the kernel would kill the process. Deletes, session closes and reads continue.
+//! While memory is low, the server refuses writes that add data, as it does when its disk is full. Without this limit,
+//! an allocation would eventually fail, or the kernel would kill the process. The server still accepts deletes, session
+//! closes and reads.
 //!
 //! The caller measures memory on each tick. Clients can write a lot between ticks, so the caller also measures after
 //! every [`LOOK_AFTER_BYTES`] bytes written to the log.
@@ -31,7 +32,7 @@ pub(super) struct Memory {
     is_short: bool,
     /// The peak memory use of the process and the peak size of the tree, in bytes.
     peak: (u64, u64),
-    /// The total bytes given to the log, as of the last memory measurement.
+    /// The total number of bytes that had been passed to the log when memory use was last measured.
     log_given: u64,
 }
 

@@ -241,8 +241,8 @@ pub struct ReplicaReport {
     pub milestones: Milestones,
     /// Statistics of queue lengths since the server started or since the last `srst` command.
     pub queues: QueueReport,
-    /// The number of requests that exceeded a hard quota and were rejected, since the server started or since the last
-    /// `srst`.
+    /// The number of requests that were rejected for exceeding a hard quota. Covers the time since the server started
+    /// or since the last `srst`.
     pub quota_errors: Namespaces<u64>,
     /// The number of sessions that have ended since the server started. A session that had no owner (no connection)
     /// when it ended is not counted.
@@ -321,7 +321,7 @@ pub struct EnsembleReport {
     pub election_ms: Option<u64>,
     /// Elections begun since the server started.
     pub elections: u64,
-    /// Proposals that wait for a quorum.
+    /// The number of proposals that are waiting for a quorum.
     pub outstanding_proposals: u64,
     /// Transactions that were committed under the present leader.
     pub commits: u64,

@@ -109,7 +109,8 @@ impl Replica {
             match item {
                 ShardItem::Connect(connect) => self.handle_request(&bodies, ClientRequest::Connect(connect)),
                 ShardItem::Write(write) => self.handle_request(&bodies, ClientRequest::Write(write)),
-                // Handle client activity and queries at once, so that a slow disk cannot make sessions expire.
+                // Unlike the requests above, queries and reports of client activity never wait for the log. A slow disk
+                // therefore cannot make sessions expire.
                 ShardItem::Heard { connection, session, at } => match &self.mode {
                     Mode::Standalone(standalone) => standalone.touch(&mut self.core, connection, session, at),
                     Mode::Member(member) => member.touch(&mut self.core, connection, session, at),
@@ -219,8 +220,8 @@ impl Replica {
     }
 
     /// The end of this server's *lease*: the time until which it may answer reads and pings without hearing from its
-    /// leader or quorum. A standalone server has no limit. A member without a leader has no lease, and needs none in
-    /// read-only mode.
+    /// leader or quorum. A standalone server's lease never ends. A member without a leader has no lease. If that member
+    /// is in read-only mode, it answers without one.
     pub fn serves_until(&self) -> Instant {
         self.member().map_or(Instant(u64::MAX), Member::serves_until)
     }

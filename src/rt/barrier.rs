@@ -16,7 +16,7 @@
 
 use std::io;
 
-/// `MEMBARRIER_CMD_PRIVATE_EXPEDITED` of linux/membarrier.h, which is what glommio calls.
+/// The membarrier command that glommio uses: `MEMBARRIER_CMD_PRIVATE_EXPEDITED` in linux/membarrier.h.
 const PRIVATE_EXPEDITED: u32 = 1 << 3;
 
 /// The architecture id by which the filter recognizes native system calls (linux/audit.h).
@@ -24,7 +24,7 @@ const PRIVATE_EXPEDITED: u32 = 1 << 3;
 const ARCHITECTURE: u32 = 0xc000_003e;
 #[cfg(target_arch = "aarch64")]
 const ARCHITECTURE: u32 = 0xc000_00b7;
-/// On other processors, this id matches no architecture, so the filter lets all system calls pass.
+/// The placeholder for all other processors. It matches no architecture, so the filter lets all system calls pass.
 #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
 const ARCHITECTURE: u32 = 0;
 
@@ -40,7 +40,7 @@ const COMMAND_AT: u32 = 16;
 /// If a container or an old kernel forbids seccomp filters. The barrier then stays active, which costs time but is
 /// otherwise harmless.
 pub(super) fn spare_others() -> io::Result<()> {
-    // With an errno of 0, the filter makes the skipped call report success.
+    // The seccomp filter skips the `membarrier` call. An errno of 0 makes the call report success anyway.
     answer_for_kernel(libc::SYS_membarrier, Some(PRIVATE_EXPEDITED), 0)
 }
 
@@ -67,8 +67,8 @@ pub(super) fn answer_for_kernel(call: libc::c_long, command: Option<u32>, errno:
     let program = libc::sock_fprog { len: program.len() as u16, filter: program.as_mut_ptr() };
     // SAFETY: the calls take only integers and the filter program, which outlives them and is only read.
     unsafe {
-        // An unprivileged thread may install a filter only after it sets NO_NEW_PRIVS. That flag stops exec from
-        // granting privileges, which no thread here needs.
+        // An unprivileged thread may install a filter only after it sets NO_NEW_PRIVS. That flag stops `exec` from
+        // granting privileges. It does no harm, because no thread here needs to gain privileges.
         if libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0 {
             return Err(io::Error::last_os_error());
         }

@@ -26,7 +26,7 @@ use socket2::{Domain, Socket, Type};
 /// The number of slots per bell.
 pub(crate) const SLOTS_MAX: u32 = u64::BITS;
 
-/// A doorbell. The thread that owns it shares it with all threads that wake the owner.
+/// A doorbell, which wakes one thread: its owner. The owner shares the bell with all threads that need to wake it.
 pub(crate) struct Bell {
     bits: AtomicU64,
     armed: AtomicBool,
@@ -97,7 +97,7 @@ impl Bell {
         self.armed.store(false, Ordering::SeqCst);
     }
 
-    /// Returns and clears the set slots. Only the owner calls this.
+    /// Returns the signaled slots, one bit each, and clears them. Only the bell's owner calls this.
     pub(crate) fn take(&self) -> u64 {
         if self.bits.load(Ordering::SeqCst) == 0 { 0 } else { self.bits.swap(0, Ordering::SeqCst) }
     }
@@ -167,7 +167,7 @@ mod tests {
         // SAFETY: the pointer refers to one valid `pollfd`, and the count is 1.
         assert_eq!(unsafe { libc::poll(&raw mut poll, 1, 0) }, 1);
         bell.silence();
-        // SAFETY: one valid pollfd.
+        // SAFETY: the pointer refers to one valid `pollfd`, and the count is 1.
         assert_eq!(unsafe { libc::poll(&raw mut poll, 1, 0) }, 0);
     }
 }

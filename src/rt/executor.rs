@@ -70,9 +70,9 @@ pub struct Options {
     pub turn: Duration,
     /// A callback that runs if the executor's thread panics.
     pub alarm: Option<Alarm>,
-    /// Whether the executor is reused. If set, the executor and its thread stay idle in a pool after
-    /// [`JoinHandle::join`], until the next [`spawn`] with the same name and settings. The pool never holds more
-    /// executors than were running at the same time.
+    /// Whether the executor is reused. If set, [`JoinHandle::join`] leaves the executor and its thread idle in a pool.
+    /// The next [`spawn`] with the same name and settings takes them from there. The pool never holds more executors
+    /// than the largest number that have run at the same time.
     pub is_pooled: bool,
 }
 
@@ -110,8 +110,8 @@ impl Drop for AlarmGuard {
     }
 }
 
-/// If an executor's thread panics, raises the alarm and shuts down the thread's connections. Their peers would otherwise
-/// keep waiting.
+/// A guard that raises the alarm and shuts down an executor's connections if the executor's thread panics. Without it,
+/// the peers on those connections would keep waiting.
 #[derive(Default)]
 struct PanicGuard {
     alarm: Cell<Option<AlarmGuard>>,
@@ -211,8 +211,10 @@ impl JoinHandle {
 }
 
 /// Runs the future that `make` returns on a dedicated executor. The executor's thread is named `name`, and is pinned to
-/// `core` if one is given. This function blocks until the executor has created its rings and has slept once, because
-/// the first sleep stalls for tens of milliseconds.
+/// `core` if one is given.
+///
+/// An executor stalls for tens of milliseconds the first time that it sleeps. This function therefore blocks until the
+/// executor has created its rings and that stall is over.
 ///
 /// When the future is done, all tasks of the executor are canceled and dropped. The thread then ends, unless the
 /// executor is kept for reuse (`Options::is_pooled`).
@@ -228,7 +230,7 @@ where
     let idle = is_pooled.then(|| take_from_pool(&settings)).flatten();
     let (worker, jobs) = idle.map_or_else(|| Worker::start(settings), Ok)?;
     let job = Job { alarm, make: Box::new(move || Box::pin(run_job(bell, ear, make))) };
-    // If the thread has panicked, `join` reports it.
+    // Ignore a failed send. If the executor's thread has panicked, `join` reports the panic.
     let _ = jobs.send(job);
     Ok(JoinHandle { worker, jobs: is_pooled.then_some(jobs) })
 }
@@ -252,7 +254,7 @@ impl Settings {
     }
 }
 
-/// The work of one [`spawn`].
+/// The job that one call to [`spawn`] sends to a worker thread.
 struct Job {
     alarm: Option<Alarm>,
     make: Box<dyn FnOnce() -> BoxedLocal<()> + Send>,
@@ -426,8 +428,8 @@ pub async fn sleep(duration: Duration) {
 }
 
 /// Lets all other ready tasks run, and lets glommio poll its io_urings for I/O. This takes a few microseconds. glommio
-/// polls only when no task is ready, so the calling task has to really wait. It therefore sends its own executor a
-/// wake-up (`bell.rs`) and waits until that wake-up arrives through io_uring.
+/// polls only when no task is ready, so the calling task must not become ready again at once. The task therefore sends
+/// a wake-up to its own executor (`bell.rs`), and sleeps until that wake-up arrives through io_uring.
 pub async fn yield_now() {
     let local = Local::current();
     let turn = local.turn.get();
@@ -506,7 +508,7 @@ fn spawn_raw(future: impl Future<Output = ()> + 'static) -> glommio::Task<()> {
     glommio::spawn_local_into(future, queue).unwrap_or_else(|error| panic!("the current queue is gone: {error}"))
 }
 
-/// The slot of the executor's `Bell` that wakes tasks waiting for space in a full inbox.
+/// The executor's `Bell` uses this slot to wake the tasks that wait for space in a full inbox.
 const ROOM_SLOT: u32 = 0;
 /// The slot of the executor's `Bell` that wakes tasks that have yielded.
 const YIELD_SLOT: u32 = 1;
@@ -650,7 +652,8 @@ pub(crate) fn ring_for_room(bell: &Bell) {
 }
 
 async fn answer_bell(local: Rc<Local>, mut ear: UnixStream) {
-    // The bell owns the other end of the socket `ear` and outlives this task, so the read never sees end of file.
+    // `ear` is one end of a socket pair, and the bell owns the other end. The bell outlives this task, so a read from
+    // `ear` never sees end of file.
     let mut heard = [0; 64];
     loop {
         local.answer();

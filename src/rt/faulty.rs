@@ -15,7 +15,8 @@ use crate::storage::disk::{Completion, Disk, DiskError, FileEntry, FileId, NameO
 pub struct Fault {
     /// The type of operation that fails, and how it fails.
     pub kind: FaultKind,
-    /// The first operation that fails, counted from 1. All later ones fail too, but a hang happens only once.
+    /// The number of the first operation that fails, counted from 1. All later operations of that type fail too. The
+    /// exception is a hang, which happens only once.
     pub from: u64,
 }
 

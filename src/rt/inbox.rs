@@ -186,7 +186,8 @@ impl<T: Send> Sender<T> {
         self.shared.wake_receiver();
     }
 
-    /// Sends from a plain thread, and blocks if the inbox is full. On an executor this would block all tasks.
+    /// Sends from a plain thread, and blocks if the inbox is full. Do not call it on an executor, where it would block
+    /// all tasks.
     pub fn send_blocking(&self, message: T) -> Result<(), SendError<T>> {
         debug_assert!(Local::try_current().is_none(), "a blocking send on an executor");
         let mut message = message;
@@ -216,7 +217,7 @@ impl<T: Send> Sender<T> {
         self.shared.closed.load(Ordering::SeqCst) || self.queue().is_disconnected()
     }
 
-    /// Messages in the queue.
+    /// The number of messages in the queue.
     pub fn len(&self) -> usize {
         self.queue().len()
     }
@@ -341,7 +342,8 @@ impl<T: Send> Receiver<T> {
             }
             match limit {
                 None => thread::park(),
-                // `park_timeout` may return early without a message. Returning 0 is then fine: `limit` is a maximum.
+                // `park_timeout` may return early without a message. This method may then return 0, because `limit` is
+                // only an upper bound on the wait.
                 Some(limit) => {
                     thread::park_timeout(limit);
                     parked_out = true;
@@ -439,7 +441,7 @@ impl<T> Drop for Receiver<T> {
     }
 }
 
-/// The only wake-up slot that is used when the receiver is a thread that sleeps in its own io_uring.
+/// The doorbell slot that wakes a receiver whose thread sleeps in its own io_uring. Such a receiver uses no other slot.
 const DOORBELL_SLOT: u32 = 0;
 
 /// A handle that wakes a thread sleeping in its io_uring ([`Receiver::attach_doorbell`]). It can be cloned and used

@@ -16,7 +16,8 @@ use std::path::{Path, PathBuf};
 /// the disk. The other goes up from the disk to its controller.
 const DEPTH_MAX: usize = 4;
 
-/// The core that handles the interrupts of `folder`'s disk, if there is exactly one. The folder need not exist yet.
+/// Returns the core that handles the interrupts of the disk that holds `folder`, if exactly one core handles them. The
+/// folder need not exist yet.
 pub fn core_of_disk(folder: &Path) -> Option<usize> {
     let there = folder.ancestors().find(|folder| folder.as_os_str().is_empty() || folder.exists())?;
     let there = if there.as_os_str().is_empty() { Path::new(".") } else { there };
@@ -69,8 +70,9 @@ fn entries(folder: &Path) -> Option<Vec<PathBuf>> {
     fs::read_dir(folder).ok()?.map(|entry| entry.map(|entry| entry.path()).ok()).collect()
 }
 
-/// Returns the interrupt in `which` that has fired most often, or `None` if none has fired. The busiest interrupt of a
-/// controller is the one that signals I/O completions. The others signal only configuration changes.
+/// Returns the interrupt that has fired most often among those listed in `which`, or `None` if none has fired. The
+/// busiest interrupt of a controller is the one that signals I/O completions. The others signal only configuration
+/// changes.
 fn busiest(interrupts: &str, which: &[u32]) -> Option<u32> {
     let counted = interrupts.lines().filter_map(|line| {
         let (number, counts) = line.split_once(':')?;

@@ -31,8 +31,8 @@ pub fn open_files() -> io::Result<Limit> {
     get(libc::RLIMIT_NOFILE)
 }
 
-/// The limit of locked memory in bytes. Each executor needs 192 KiB, and refuses to start if the limit is below 512
-/// KiB.
+/// The process's limit on locked memory, in bytes. Each executor needs only 192 KiB, but still refuses to start if the
+/// limit is below 512 KiB.
 pub fn locked_memory() -> io::Result<Limit> {
     get(libc::RLIMIT_MEMLOCK)
 }

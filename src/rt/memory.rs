@@ -59,8 +59,8 @@ impl Memory {
         Some(Self { machine, groups, address_space, data })
     }
 
-    /// Returns the usage and the limit of the kind of memory that has the fewest bytes left. The three kinds are
-    /// resident memory, address space, and heap plus stacks. Each call reads a few small files.
+    /// Compares three kinds of memory with their limits: resident memory, address space, and heap plus stacks. Returns
+    /// the usage and the limit of the kind that has the fewest bytes left. Each call reads a few small files.
     pub fn usage(&self) -> Option<Usage> {
         let [all, resident, shared, _, _, data] = sizes()?;
         let group = self.groups.iter().filter_map(|file| read_limit(file)).min().unwrap_or(u64::MAX);

@@ -1,4 +1,4 @@
-//! epoll for the load generator: one thread, many plain sockets, and timeouts in nanoseconds.
+//! An epoll wrapper for the load generator. One thread waits on many plain sockets, with timeouts in nanoseconds.
 //!
 //! Events are edge-triggered. After an event, the caller must read until a read is short, and write until the socket is
 //! full. Waits use `epoll_pwait2` (Linux 5.11), which takes a timeout in nanoseconds. The milliseconds of `epoll_wait`
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-/// Maximum events per call. The next call returns the rest.
+/// The maximum number of events that one call of `Poller::wait` reports. The next call reports the remaining events.
 const EVENTS_MAX: usize = 1024;
 
 /// A set of sockets that epoll monitors. Closing a socket removes it from the set.
@@ -37,7 +37,7 @@ pub struct Ready {
 impl Poller {
     /// Creates an empty poller.
     pub fn new() -> io::Result<Self> {
-        // SAFETY: takes no pointers.
+        // SAFETY: `epoll_create1` takes no pointers.
         let fd = unsafe { libc::epoll_create1(libc::EPOLL_CLOEXEC) };
         if fd < 0 {
             return Err(io::Error::last_os_error());

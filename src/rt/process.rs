@@ -35,8 +35,9 @@ pub fn cpu_time() -> Duration {
     Duration::new(u64::try_from(time.tv_sec).unwrap_or(0), u32::try_from(time.tv_nsec).unwrap_or(0))
 }
 
-/// Returns freed memory to the operating system. Without this call, glibc keeps megabytes of it after heavy load. The
-/// call takes about a millisecond and may block other threads' allocations, so make it only when idle.
+/// Releases freed memory to the operating system. Without this call, glibc keeps megabytes of freed memory after heavy
+/// load. The call takes about a millisecond and may block other threads' allocations, so call this function only when
+/// idle.
 pub fn give_back_memory() {
     #[cfg(target_env = "gnu")]
     // SAFETY: the call takes no pointers and does its own locking.

@@ -30,7 +30,7 @@ struct Lookup {
     waiting: RefCell<Vec<Waker>>,
 }
 
-/// Looks names up for the tasks of one executor.
+/// Resolves host names for the tasks of one executor.
 pub struct Resolver {
     lookups: RefCell<BTreeMap<String, Rc<Lookup>>>,
     answers: Sender<(String, Answer)>,

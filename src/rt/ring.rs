@@ -44,15 +44,16 @@
 //! avoid that delay, `storage` writes each log segment once in full before the log uses it.
 //!
 //! **If O_DIRECT is refused** (tmpfs, some overlays), files are opened without it; see [`Ring::is_direct`]. The
-//! durability guarantees are the same. After a restart, the page cache may hold data that never reached the device. So
-//! `drop_cache` evicts a file from the page cache before the server reads it.
+//! durability guarantees are the same, but they need one extra step. After the server restarts, the page cache may
+//! still hold data that never reached the device. So `drop_cache` evicts a file from the page cache before the server
+//! reads the file.
 //!
 //! **Two folders.** If snapshots are kept apart from the log ([`Options::snapshot_folder`]), a file's name determines
 //! its folder ([`is_beside_snapshots`]). Each folder is locked and tested separately at startup, and has its own
 //! durability method. A file in the wrong folder is an error, because ignoring it would lose its data.
 //!
-//! **In-flight buffers.** The kernel holds pointers into the blocks of pending writes. The blocks stay in `under_way`
-//! until they complete, and dropping the ring waits for all of them.
+//! **In-flight buffers.** The kernel holds pointers into the blocks of pending writes. Each block stays in `under_way`
+//! until its write completes. When the ring is dropped, it waits for all pending writes.
 
 mod folder;
 
@@ -96,7 +97,7 @@ const CALL_LEN_MAX: usize = 128 << 10;
 const READ_LEN: usize = 1 << 20;
 const _: () = assert!(READ_LEN.is_multiple_of(BLOCK_LEN));
 
-/// An open data folder. See the module documentation.
+/// Performs disk I/O on an open data directory through io_uring. See the module documentation.
 pub struct Ring {
     ring: IoUring,
     /// The log folder, then the snapshot folder if it is separate.
@@ -208,9 +209,9 @@ impl Ring {
         Ok(this)
     }
 
-    /// Fails if a file is in the wrong folder (the log's or the snapshots'), because recovery would not find it there.
-    /// A misplaced epoch file would make the server forget its accepted epoch, so it could accept a second leader for
-    /// that epoch. Does nothing if the log and the snapshots share one folder.
+    /// Fails if a file that belongs in the log folder is in the snapshot folder, or the reverse. Recovery would not
+    /// find such a file. With a misplaced epoch file, the server would forget its accepted epoch and could accept a
+    /// second leader for that epoch. The check is skipped if the log and the snapshots share one folder.
     fn check_names(&self, folder: usize) -> Result<(), OpenError> {
         let [log, snapshots] = &self.folders[..] else { return Ok(()) };
         let (here, there) = if folder == 0 { (log, snapshots) } else { (snapshots, log) };

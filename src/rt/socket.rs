@@ -33,10 +33,11 @@ thread_local! {
     static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_MAX].into_boxed_slice());
 }
 
-/// A connection. Shared within its executor by `Rc`: at most one task reads and one writes at a time.
+/// A TCP connection. The tasks of one executor share it through an `Rc`. At any time, at most one task reads and at
+/// most one task writes.
 ///
-/// Dropping a stream shuts the connection down first. Otherwise a pending poll in the ring would keep the socket, and
-/// therefore the connection, open until the ring releases it.
+/// Dropping a stream explicitly shuts the connection down. Without that shutdown, a pending poll in the io_uring would
+/// keep the socket and its connection open until the ring releases the socket.
 #[derive(Debug)]
 pub struct Stream {
     stream: RefCell<TcpStream>,
@@ -70,7 +71,8 @@ impl Stream {
         if own.as_socket() == Some(peer) {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
-        // Ignore errors: this fails if the connection was already reset, which the first read reports.
+        // Ignore errors. `set_nodelay` fails if the connection was already reset, and the first read will report that
+        // reset.
         let _ = stream.set_nodelay(true);
         open_sockets::register(stream.as_raw_fd());
         Ok(Self { stream: RefCell::new(stream), peer, reading: Cell::new(false), writing: Cell::new(false) })

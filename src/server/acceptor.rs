@@ -1,8 +1,8 @@
 //! Accepts client connections, with one task per port, and assigns each to the shard with the fewest connections. The
 //! [`Doorman`] moves a client port when a reconfiguration changes it.
 //!
-//! Shards have no listeners of their own: the kernel would assign connections by hash, which can spread a hundred
-//! sessions very unevenly.
+//! Shards have no listeners of their own. With one listener per shard, the kernel would assign connections by hash,
+//! which can spread a hundred sessions very unevenly.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -36,8 +36,8 @@ const FILES_TOLD_PAUSE: Duration = Duration::from_secs(60);
 /// Delay before retrying a port that could not be opened.
 const BIND_PAUSE: Duration = Duration::from_secs(1);
 
-/// How long to wait for an address change when no port has to be retried. Nothing happens at this timeout: the wait
-/// just starts again.
+/// The timeout of the wait for an address change, used when no port is waiting to be opened. The value is arbitrary,
+/// because the wait just starts again after the timeout.
 const LONG: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// This server's client addresses, from its `server.N` line in the ensemble's configuration. If a field is `None`, the
@@ -89,8 +89,8 @@ impl Doorman {
         spawn_local(async move { or(run((listener, door), limits, shared, shards), close.wait()).await });
     }
 
-    /// Applies address changes until `places` is closed. If a port cannot be opened, keeps retrying until it opens or a
-    /// later change replaces its address.
+    /// Moves the client ports to each new address that arrives on the channel `places`, until that channel is closed.
+    /// If a port cannot be opened, this function retries until the port opens or a newer address arrives for it.
     pub(super) async fn stay(mut self, mut places: Receiver<ClientPlaces>) {
         let (mut client, mut secure_client) = (None, None);
         let mut told = Vec::new();
@@ -207,9 +207,9 @@ impl Limits {
     }
 }
 
-/// Guard for a connection that counts towards the connection limits but has not reached its shard yet. If the client
-/// port's address changes at that moment, the accepting task is dropped together with the connection. This guard then
-/// removes the connection from the counts.
+/// A drop guard for a connection that already counts towards the connection limits but has not reached its shard yet.
+/// If the client port's address changes while the connection is in this state, the accepting task is dropped together
+/// with the connection. The guard then removes the connection from the counts.
 struct Counted<'a> {
     shared: &'a SharedCounts,
     shard: u8,

@@ -1,9 +1,13 @@
-//! Decides how a shard treats a client that does not read its responses. It does no I/O, so the simulator runs it too.
+//! Decides how a shard treats a client that does not read its responses. This module does no I/O, so the simulator can
+//! run it too.
 //!
-//! A client may send many requests before it reads the first response, and it keeps sending pings while it reads
-//! slowly. At 1 MiB of unsent responses, the shard stops executing the client's requests, but still reads and buffers
-//! up to 8 MiB of requests. If the client fills that buffer too, the shard executes requests again until 16 MiB of
-//! responses are unsent. Further requests stay unread in the socket, but their arrival still counts as a heartbeat.
+//! A client may send many requests before it reads the first response. A client that reads slowly also keeps sending
+//! pings. So the shard applies back-pressure in steps.
+//!
+//! At 1 MiB of unsent responses, the shard stops executing the client's requests, but still reads and buffers up to 8
+//! MiB of requests. If the client fills that buffer too, it is probably waiting to finish sending before it reads. To
+//! avoid a deadlock, the shard then executes requests again, until 16 MiB of responses are unsent. Further requests
+//! stay unread in the socket, but their arrival still counts as a heartbeat.
 
 /// A connection's requests are not executed while this many response bytes are unsent.
 const OUT_PAUSE_BYTES: usize = 1 << 20;
@@ -38,9 +42,9 @@ impl BackPressure {
         self.pauses_requests() && self.read_ahead < READ_AHEAD_MAX
     }
 
-    /// Whether the client's requests are paused and new data has reached its socket. Such data shows that the client is
-    /// alive. `has_unread_news` checks the socket. It costs a system call, so it is only called while the requests are
-    /// paused.
+    /// Whether new data has reached the client's socket while its requests are paused. The new data shows that the
+    /// client is alive. The callback `has_unread_news` checks the socket. That check costs a system call, so it runs
+    /// only while the requests are paused.
     #[inline]
     pub fn has_unread_heartbeat(self, has_unread_news: impl FnOnce() -> bool) -> bool {
         self.pauses_requests() && has_unread_news()

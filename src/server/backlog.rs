@@ -1,4 +1,4 @@
-//! Buffers a stream in an anonymous file when it is produced faster than it is received.
+//! Uses an anonymous file to buffer a stream that is produced faster than the receiver reads it.
 //!
 //! A snapshot is serialized from one version of the tree. That version keeps its data in memory even after later writes
 //! have replaced the data, so the version must be released soon. But a learner may need minutes to receive the

@@ -81,8 +81,8 @@ impl HangWatch {
         self.note_slow(Instant(since)..now)
     }
 
-    /// Records that an operation was slow during `span`. Returns whether the caller should count it as a new slow
-    /// operation, which is the case if `span` starts after all earlier spans have ended.
+    /// Notes that an operation was slow during `span`. Returns true if `span` starts after all earlier spans have
+    /// ended. The caller should then count it as a new slow operation.
     pub fn note_slow(&mut self, span: Range<Instant>) -> bool {
         let is_new = span.start >= self.counted_until;
         self.counted_until = self.counted_until.max(span.end);
@@ -96,9 +96,9 @@ pub struct SlowOperations {
     threshold: Duration,
     quiet_until: Instant,
     unsaid: u64,
-    /// The start and end of the log core's last slow step, kept until `settled` reports it. If a slow log write
-    /// completes before that, this field is cleared and only the write is reported, because the same disk stall caused
-    /// both delays.
+    /// The start and end of the log core's last slow step. They are kept until `settled` reports the step. If a slow
+    /// log write completes first, the same disk stall caused both delays. This field is then cleared, and only the
+    /// write is reported.
     step: Option<Range<Instant>>,
 }
 
@@ -113,8 +113,8 @@ impl SlowOperations {
         took.as_millis() > self.threshold.as_millis()
     }
 
-    /// Called when a batch is durable. If the write was too slow, returns its start and end times. Only then is
-    /// `clock` read.
+    /// Called when a batch is durable. If the write was too slow, returns its start and end times. `clock` is called
+    /// only for such a slow write.
     pub fn written(&mut self, took: Took, through: Zxid, clock: impl FnOnce() -> Instant) -> Option<Range<Instant>> {
         let (write, sync) = (took.write.unwrap_or_default(), took.sync.unwrap_or_default());
         if !self.is_above(write + sync) {
@@ -163,8 +163,8 @@ impl SlowOperations {
         Some(span)
     }
 
-    /// Rate-limits the warnings. Returns `None` if the last warning is too recent for another one. Otherwise returns
-    /// the number of warnings that were suppressed since then.
+    /// Limits the rate of warnings. Returns `None` if it is too soon to warn again. If a warning is allowed, returns
+    /// how many warnings were suppressed since the last one that was logged.
     fn take_warning(&mut self, now: Instant) -> Option<u64> {
         if now < self.quiet_until {
             self.unsaid += 1;

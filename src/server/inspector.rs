@@ -46,7 +46,7 @@ impl Inspector {
         Self { shards, shared }
     }
 
-    /// The server's health. This costs the server's threads nothing, and does not wait for them.
+    /// Returns the server's health. The call gives the server's threads no work, and does not wait for them.
     pub fn health(&self) -> Health {
         let shared = &self.shared;
         // Read the clock first. If it were read last, a delay here could make a healthy server look unresponsive.

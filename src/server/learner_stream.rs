@@ -1,8 +1,8 @@
 //! Bulk transfers to a learner: ranges of the log, and snapshots of the leader's state.
 //!
-//! Each stream has its own thread, because neither the log core nor the replica may block on it. The number of threads
-//! is limited, and a slow learner can hold one for a long time. So some threads are reserved for voters: observers and
-//! servers outside the configuration cannot use them.
+//! Each transfer has its own thread, because neither the log core nor the replica may block on a transfer. The number
+//! of threads is limited, and a slow learner can occupy one for a long time. So some threads are reserved for voters:
+//! observers and servers outside the configuration cannot use them.
 
 use std::cell::Cell;
 use std::io;

@@ -21,9 +21,9 @@ use super::options::ConfigStore;
 /// Maximum number of commands taken from the inbox at a time.
 const INBOX_TAKE_MAX: usize = 64;
 
-/// Minimum sleep between two slices of background work (a snapshot or a purge). A batch to write skips or interrupts
-/// the sleep. The sleep lets other threads on the same core acknowledge durable writes to clients, and keeps the disk
-/// free for log writes.
+/// Minimum sleep between two slices of background work (a snapshot or a purge). If a batch must be written, the thread
+/// skips the sleep or wakes up early. The sleep lets other threads on the same core acknowledge durable writes to
+/// clients, and keeps the disk free for log writes.
 const SLICE_PAUSE: Duration = Duration::from_micros(100);
 
 /// Why the thread ended.

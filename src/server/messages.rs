@@ -38,7 +38,7 @@ pub(super) enum LogMessage {
     Report(Report),
     /// The state that was read back from disk after the log was truncated.
     Reloaded(Box<Reloaded>),
-    /// The configurations are durable.
+    /// The ensemble configurations from a `Configure` command have been saved durably.
     Configured,
     /// The configurations could not be saved. The reason was logged.
     ConfigureFailed,

@@ -55,16 +55,17 @@ const DOORMAN_INBOX_MAX: usize = 64;
 /// full. If the replica could also block on the log thread's inbox, the two could deadlock.
 ///
 /// The capacity covers the worst case, a hanging disk. A follower then keeps sending one batch to this inbox per turn
-/// of its event loop. So does a leader whose followers form a quorum without it. But the replica only sends batches for
-/// which the log has granted it disk space, and that space is at most two segments. Each batch uses at least one disk
+/// of its event loop. A leader does the same if its followers alone form a quorum. But the replica sends a batch only
+/// if the log has granted disk space for it, and the log grants at most two segments. Each batch uses at least one disk
 /// block, so the number of blocks in two segments bounds the number of batches. The extra 1024 slots are for the few
 /// other commands. Unused capacity takes no memory.
 const LOG_INBOX_MAX: usize = 2 * (SEGMENT_LEN_MAX as usize / BLOCK_LEN) + 1024;
 
-/// Scheduler time slices for threads that share a core. A woken thread with a shorter slice runs at once, without
-/// waiting for the current thread to sleep. So the slices act as priorities. The log comes first, because everything
-/// else waits for the disk. The shard is next, because its client is waiting. The replica is last, because it has
-/// already passed its work to the log and the shard.
+/// The scheduler's time slices for threads that share a core. If a thread wakes up and has a shorter slice than the
+/// running thread, it runs at once. The slices therefore act as priorities.
+///
+/// The log comes first, because everything else waits for the disk. The shard is next, because its client is waiting.
+/// The replica is last, because it has already passed its work to the log and the shard.
 const LOG_TURN: Duration = limits::TURN_MIN;
 const SHARD_TURN: Duration = Duration::from_micros(200);
 const REPLICA_TURN: Duration = Duration::from_micros(300);
@@ -160,8 +161,8 @@ fn open_doors(options: &Options) -> Result<(Vec<OpenDoor>, [Option<SocketAddr>; 
 }
 
 /// Builds the in-memory history from the newest log records. The leader uses this history to synchronize learners. A
-/// history must know the zxid that precedes its first entry. That zxid is unknown for the oldest record, so the history
-/// omits this record and starts after it.
+/// history must know the zxid that precedes its first entry, but the predecessor of the oldest record is unknown. So
+/// the history omits the oldest record and starts after it.
 fn history(options: HistoryOptions, zxid: Zxid, records: Vec<(Zxid, Bytes)>) -> History {
     match records.first() {
         Some(&(base, _)) if records.last().is_some_and(|(last, _)| *last == zxid) => {
@@ -260,7 +261,8 @@ impl Senders {
         (Self { log, replica, shards, has_failed: Arc::default() }, inboxes)
     }
 
-    /// Stops all threads because one has failed. A partial server would accept connections and never respond.
+    /// Stops all threads because one has failed. If the other threads kept running, the server would accept connections
+    /// and never respond.
     fn abort(&self) {
         self.has_failed.store(true, Ordering::SeqCst);
         self.log.close();
@@ -268,7 +270,7 @@ impl Senders {
         self.shards.iter().for_each(Sender::close);
     }
 
-    /// Aborts the server if a thread panics.
+    /// Returns an alarm that aborts the server if a thread panics.
     fn alarm(&self) -> Alarm {
         let senders = self.clone();
         Alarm::new(move || senders.abort())

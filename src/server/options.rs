@@ -317,7 +317,7 @@ pub struct ShardOptions {
     pub enforced_schemes: BTreeSet<String>,
     /// SASL for clients. With `None`, a SASL request succeeds without authenticating the client.
     pub sasl: Option<SaslOptions>,
-    /// TLS for clients; `None`: disabled.
+    /// The TLS options for clients, or `None` if TLS is disabled.
     pub tls: Option<TlsOptions>,
     /// How long a connection may take to establish a session. A connection with a session is closed if it stays silent
     /// for its session timeout plus this time.

@@ -1,6 +1,7 @@
 //! Runs a restore on the server's real folders. The logic is in `storage::apache::restore`.
 //!
-//! 1. [`stage`] saves and verifies the upload while the server runs. Renaming the file is the commit point.
+//! 1. [`stage`] saves the upload to a file and verifies it while the server runs. It then renames the file, which
+//!    commits the restore.
 //! 2. The caller stops the server.
 //! 3. [`finish`] installs the file and removes it. It runs before every start, so it also completes the restore after a
 //!    crash.

@@ -216,13 +216,13 @@ pub enum GiveBackError {
     /// The directory with this server's own log and snapshots cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// Reading our folder or writing the new files failed.
+    /// The export could not read this server's own folder or write the new files.
     #[error(transparent)]
     Export(#[from] ExportError),
     /// Syncing or renaming the new files failed.
     #[error("cannot move the exported folder into place: {0}")]
     Finish(io::Error),
-    /// Reading the exported files back, or saving the `origin` file, failed.
+    /// The exported files cannot be read back, or the `origin` file cannot be saved.
     #[error(transparent)]
     Noted(#[from] TakeoverError),
 }

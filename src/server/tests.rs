@@ -416,7 +416,7 @@ fn requests_waiting_for_the_disk_are_bounded_across_connections() {
     server.stop();
 }
 
-/// A client may send far more requests than the kernel's buffers hold before it reads the first response.
+/// A client may send many requests before it reads the first response, even far more than fit in the kernel's buffers.
 #[test]
 fn requests_are_read_while_responses_are_unsent() {
     const REQUESTS: i32 = 100_000;
@@ -672,7 +672,7 @@ fn reads_queued_after_a_write_respect_the_limit_on_unsent_responses() {
     (2..2 + READS).for_each(|xid| put_request(&mut out, xid, OpCode::GET_DATA, |out| request.encode(out)));
     greedy.iter().for_each(|mut stream| stream.write_all(&out).expect("sent"));
     assert_eq!(header(&receive(&client)).err, ErrorCode::OK);
-    // `mntr` omits this key until the first response.
+    // `mntr` omits the key below until the server has answered its first `getData`, so a missing key counts as 0.
     let made = || monitor(&server).get("zk_op_getData_latency_cnt").map_or(0, |count| *count as u64);
     let asked = GREEDY as u64 * u64::from(READS.unsigned_abs());
     let begin = std::time::Instant::now();

@@ -1,7 +1,7 @@
 //! The signs of life that the server's threads publish for health checks.
 //!
 //! A health check only reads these values. It sends no message and waits for no thread. So a flood of checks costs the
-//! server nothing, and a blocked thread cannot block the check that must report it.
+//! server nothing, and a check can still report a thread that is blocked.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,7 +15,7 @@ use crate::replica::message::{Condition, Standing};
 use crate::time::Instant;
 
 /// A server is not ready if a thread or a disk operation has made no progress for this many ticks. The value equals the
-/// shortest session timeout.
+/// default minimum session timeout.
 const LATE_TICKS: u32 = 2;
 const LATE_MIN: Duration = Duration::from_secs(2);
 
@@ -67,8 +67,9 @@ impl Vitals {
         }
     }
 
-    /// Publishes the replica's condition, and returns whether that succeeded. It fails while a health check is reading
-    /// the previous condition, because the replica must not wait for the health check's low-priority thread.
+    /// Publishes the replica's condition, and returns whether that succeeded. Publishing fails if a health check holds
+    /// the lock to read the previous condition. The replica must not wait for that lock, because health checks run on a
+    /// low-priority thread.
     pub(super) fn try_publish(&self, condition: Condition, now: Instant) -> bool {
         self.replica.try_lock().map(|mut published| *published = (condition, now)).is_ok()
     }
@@ -125,8 +126,8 @@ const fn role(standing: Standing) -> Option<Role> {
     }
 }
 
-/// Lists the problems that a health check reports without marking the server as not ready. Clients can still read
-/// despite these problems, and they must be able to connect and delete znodes to free memory.
+/// Lists the problems that a health check reports only as warnings. The server still counts as ready, because clients
+/// can still read. Clients must also be able to connect, so that they can delete znodes to free memory.
 fn warnings(condition: &Condition) -> Vec<String> {
     let has_diverged = condition.ensemble.as_ref().is_some_and(|ensemble| ensemble.digest_mismatches > 0);
     let all = [

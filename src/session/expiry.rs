@@ -1,5 +1,5 @@
-//! Session expiry in buckets of one tick (Apache's `ExpiryQueue`). Deadlines are rounded up to the end of a bucket,
-//! which adds up to a tick of grace. Sessions expire one bucket at a time.
+//! Expires sessions in buckets of one tick (Apache's `ExpiryQueue`). Each deadline is rounded up to the end of its
+//! bucket, so a session gets at most one extra tick. Sessions expire one bucket at a time.
 //!
 //! Client activity (a touch) only records the new deadline in the session. The session moves to its new bucket later,
 //! when the old bucket is due. If the deadline becomes earlier, the session is added to the earlier bucket at once, and
@@ -57,7 +57,7 @@ impl ExpiryQueue {
         self.due.clear();
     }
 
-    /// Removes and returns the next session, with its bucket, from the buckets that have ended by `now`.
+    /// Removes the next session whose bucket has ended by `now`. Returns the bucket and the session.
     pub(super) fn pop_due(&mut self, now: Instant) -> Option<(u64, SessionId)> {
         while self.due.is_empty() {
             let first = self.buckets.first_entry()?;

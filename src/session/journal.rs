@@ -1,6 +1,6 @@
-//! Undo journal for a leader's sessions: each entry holds a session's state before an uncommitted transaction. A
-//! rollback takes time proportional to the entries undone. The journal also yields the sessions at any zxid since the
-//! last commit.
+//! The undo journal for a leader's sessions. Each entry holds the state that a session had before an uncommitted
+//! transaction. The time for a rollback is proportional to the number of entries that it undoes. The journal can also
+//! reconstruct the sessions as they were at any zxid since the last commit.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -53,7 +53,8 @@ impl Journal {
         Some((entry.id, entry.before))
     }
 
-    /// For every session that a transaction after `zxid` changed: the state that the session had at `zxid`.
+    /// Finds the sessions that were changed by transactions after `zxid`, and returns the state that each had at
+    /// `zxid`.
     pub(super) fn before_all_after(&self, zxid: Zxid) -> BTreeMap<SessionId, Option<Session>> {
         assert!(self.forgotten <= zxid, "the sessions at {zxid} are forgotten: {} is committed", self.forgotten);
         // `collect` keeps the last value for each key. Iterate backwards, so that it keeps each session's oldest entry.

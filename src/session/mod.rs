@@ -36,13 +36,14 @@ use crate::time::{Instant, WallTime};
 pub struct Owner(pub u64);
 
 impl Owner {
-    /// The bits that mark an owner as the link to a learner instead of a client connection. The two cannot be confused:
-    /// bits 32 to 55 are zero for a link, but hold a nonzero generation number for a client connection.
+    /// The bits that mark an owner as the link to a learner. A link cannot be confused with a client connection, even
+    /// if the connection has these bits set too. Bits 32 to 55 are zero for a link, but hold a nonzero generation
+    /// number for a client connection.
     const LEARNER: u64 = 0xFF << 56;
 
-    /// A placeholder that replaces the owner of a queued request when its session moves to another connection. The
-    /// request then fails, even if the session moves back before the request is processed. The value cannot belong to a
-    /// real connection, because no connection has the slot number 2^32 - 1.
+    /// When a session moves to another server, the leader gives this placeholder owner to the queued requests that the
+    /// old server forwarded. Those requests then fail, even if the session moves back before they are processed. The
+    /// value cannot belong to a real connection, because no connection has the slot number 2^32 - 1.
     pub const MOVED: Self = Self(u64::MAX);
 
     /// A placeholder owner for a request that a learner forwarded without permission. The leader rejects such a
@@ -93,8 +94,9 @@ struct Session {
 /// one packet, even if the leader is an Apache server. Apache's packet size limit allows about 170,000 sessions.
 const TOUCHED_MAX: usize = 1 << 16;
 
-/// The `filed` value of a session that is in no expiry bucket, as on a learner. Rescheduling only moves a session to a
-/// bucket earlier than `filed`. No bucket is earlier than 0, so such a session stays out of the expiry queue.
+/// The value of `filed` for a session that is in no expiry bucket, such as any session on a learner. The value 0 keeps
+/// the session out of the expiry queue. Rescheduling moves a session only if the new bucket is earlier than `filed`,
+/// and no bucket is earlier than 0.
 const UNFILED: u64 = 0;
 
 /// One session in the output of `dump`.
@@ -106,7 +108,8 @@ pub struct SessionInfo {
     pub timeout_ms: i32,
     /// The owning connection.
     pub owner: Option<Owner>,
-    /// When the session expires unless it is touched. Always the end of a bucket.
+    /// The time at which the session expires, unless it is touched first. The time is rounded up to the end of an
+    /// expiry bucket, which is one tick wide.
     pub expires: Instant,
     /// Whether the session is being closed.
     pub closing: bool,
@@ -138,8 +141,8 @@ pub enum Duty {
     Alone,
     /// Leading: expires sessions, and records uncommitted changes so that they can be undone.
     Leader,
-    /// Following, observing or looking: expires no sessions. It only records which sessions were active, for reporting
-    /// to the leader.
+    /// On a server that is following, observing or looking: the table expires no sessions. It only records which
+    /// sessions were active, so that the server can report them to the leader.
     Learner,
 }
 
@@ -203,8 +206,8 @@ impl Sessions {
     }
 
     /// Switches to the mode `duty`, and resets all state of the previous mode, such as the expiry queue and the owners.
-    /// A closing session becomes live again, unless it is being closed in several transactions and the first one has
-    /// been applied.
+    /// A closing session becomes live again. The exception is a partly closed session: its close takes several
+    /// transactions, and the first one has been applied.
     fn rest(&mut self, duty: Duty) {
         self.duty = duty;
         self.queue.clear();
@@ -226,8 +229,8 @@ impl Sessions {
         }
     }
 
-    /// Creates a session in transaction `zxid`, or touches an existing one and sets its timeout (Apache's
-    /// `trackSession` and `commitSession`). Returns whether the session is new.
+    /// Creates a session as part of transaction `zxid` (Apache's `trackSession` and `commitSession`). If the session
+    /// already exists, sets its timeout and renews its expiry time. Returns whether the session is new.
     pub fn create(&mut self, zxid: Zxid, id: SessionId, timeout_ms: i32, owner: Option<Owner>, now: Instant) -> bool {
         self.journal(zxid, id);
         let is_new = self.add(id, timeout_ms, owner, now);
@@ -240,9 +243,9 @@ impl Sessions {
         is_new
     }
 
-    /// Starts closing a session in several transactions, the first of which is `zxid`. Returns the session's owner. The
-    /// caller must create the remaining transactions. The session does not [expire](Self::expire) meanwhile, unless a
-    /// restart or a leader change interrupts the close.
+    /// Starts to close a session whose close takes several transactions. `zxid` is the first transaction, and the
+    /// caller must create the remaining ones. Returns the session's owner. The session does not [expire](Self::expire)
+    /// during the close, unless a restart or a leader change interrupts the close.
     pub fn begin_end(&mut self, zxid: Zxid, id: SessionId) -> Option<Owner> {
         self.journal(zxid, id);
         let session = self.by_id.get_mut(&id)?;
@@ -296,8 +299,9 @@ impl Sessions {
         }
     }
 
-    /// On a learner: takes the sessions touched since the last call, unordered, with their negotiated timeouts. They go
-    /// into the ping response (Apache's `LearnerSessionTracker.snapshot`).
+    /// On a learner: takes up to `TOUCHED_MAX` of the sessions that were touched since they were last taken. Returns
+    /// them in no particular order, each with its negotiated timeout. The learner reports these sessions in its ping
+    /// response (Apache's `LearnerSessionTracker.snapshot`).
     pub fn take_touched(&mut self) -> Vec<(SessionId, i32)> {
         let by_id = &mut self.by_id;
         let still_there = |id: SessionId| {
@@ -382,14 +386,14 @@ impl Sessions {
         self.by_id.remove(&id).is_some()
     }
 
-    /// Records client activity at `heard`. Returns false if the session is unknown or closing.
+    /// Records that the client was active at the time `heard`. Returns false if the session is unknown or closing.
     ///
     /// Touches are batched, so they may arrive late and out of order. A touch never makes the deadline earlier.
     pub fn touch(&mut self, id: SessionId, heard: Instant) -> bool {
         let Some(session) = self.by_id.get_mut(&id).filter(|session| !session.closing) else { return false };
         let expires = self.queue.bucket(heard, session.granted_ms);
-        // Only record the deadline. The session changes buckets when its current bucket is due, which costs one move
-        // per timeout instead of one per touch.
+        // Store the new deadline, but leave the session in its current expiry bucket. The session moves to a later
+        // bucket only when the current one is due. This costs one move per timeout instead of one per touch.
         session.expires = session.expires.max(expires);
         if self.duty == Duty::Learner && !std::mem::replace(&mut session.touched, true) {
             self.touched.push(id);

@@ -1,17 +1,19 @@
 //! Session passwords, which clients present when they reconnect.
 //!
-//! Apache derives the password from the session id (`ZooKeeperServer.generatePasswd`): the first bytes of
-//! `java.util.Random` seeded with the id and a constant. Ids are consecutive and appear in the stat of every ephemeral,
-//! so any client can take over and close another's session.
+//! Apache derives the password from the session id (`ZooKeeperServer.generatePasswd`). It seeds `java.util.Random` with
+//! the id and a constant, and takes the first bytes of the output. Session ids are consecutive and appear in the stat
+//! of every ephemeral. So any client can compute the password of another client's session, and take over or close that
+//! session.
 //!
 //! Therefore the members of an ensemble share a random key ([`SessionKey`]), provided that all of them support it.
 //! While a key is active, a new session's password is derived from the key and the session id. That id encodes the
 //! key's generation number. Sessions created without a key use Apache's password, so sessions from before an upgrade
 //! stay valid.
 //!
-//! When a server that does not know the key joins, the leader withdraws the key. Sessions created with the key then
-//! accept both passwords, and their clients receive Apache's password when they next connect. If a key is activated
-//! again later, it has a new generation number, which the ids of new sessions encode.
+//! The leader withdraws the key when a server without support for keys joins. After that, a session that was created
+//! with the key accepts both its key-derived password and Apache's password. Its client receives Apache's password when
+//! it next connects. If a key is activated again later, it has a new generation number, which the ids of new sessions
+//! encode.
 
 use sha2::{Digest, Sha256};
 
@@ -65,8 +67,9 @@ impl Passwords {
         }
     }
 
-    /// Whether `given` is a valid password for the session. If the leader has withdrawn the key, a session created with
-    /// that key accepts two passwords: the one derived from the key, and Apache's. The client may have received either.
+    /// Whether `given` is a valid password for the session. If the leader has withdrawn the session key, a session
+    /// created with that key accepts both the password derived from the key and Apache's password. The client may have
+    /// received either.
     pub fn accept(self, session: SessionId, given: &[u8]) -> bool {
         match self.0 {
             Some(key) if is_protected_by(&key, session) => is_equal(&keyed_password(&key, session), given),

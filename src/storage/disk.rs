@@ -3,13 +3,15 @@
 //! [`super::is_beside_snapshots`]).
 //!
 //! `rt` implements the interface with io_uring and O_DIRECT. Tests use a simulated disk that loses, tears and corrupts
-//! data. Most reads and directory operations are blocking calls, because they are rare. Writes and slow operations are
-//! started with [`Disk::submit`] or [`Disk::submit_names`] and complete through [`Disk::wait`]. So appends, snapshots
-//! and segment preparation can overlap.
+//! data.
+//!
+//! Most reads and directory operations are rare, so they are blocking calls. Writes and slow operations are
+//! asynchronous: [`Disk::submit`] or [`Disk::submit_names`] starts them, and [`Disk::wait`] returns their results.
+//! Appends, snapshots and segment preparation can therefore overlap.
 //!
 //! An implementation guarantees only the following:
 //! - Data survives a power failure after the [`Completion`] of a sync, or of a write with `durable: true`.
-//! - Of an unsynced write, any subset of its 512-byte sectors may survive.
+//! - If a write is not synced, any subset of its 512-byte sectors may survive a power failure.
 //! - `rename` and `remove` are durable only after [`Disk::sync_directory`].
 //! - Concurrent writes may take effect in any order.
 
@@ -18,7 +20,8 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-/// Every offset, length and buffer of a write is a multiple of this, and buffers are aligned to it (O_DIRECT).
+/// The block size in bytes. O_DIRECT requires that the offset and the length of every write are multiples of this size.
+/// The buffer's address must be a multiple too.
 pub const BLOCK_LEN: usize = 4096;
 
 /// A handle to an open file. Handles are not reused after `close`.
@@ -138,7 +141,8 @@ pub trait Disk: Send {
     fn create(&mut self, name: &str, len: u64) -> Result<FileId, DiskError>;
     /// Opens an existing file for reading and writing.
     fn open(&mut self, name: &str) -> Result<FileId, DiskError>;
-    /// Free bytes for log files. This is an estimate, because other processes may write too. `u64::MAX` if unknown.
+    /// The number of bytes that are free for log files, or `u64::MAX` if unknown. This is an estimate, because other
+    /// processes may write too.
     fn free_bytes(&mut self) -> u64 {
         u64::MAX
     }
@@ -160,9 +164,9 @@ pub trait Disk: Send {
     fn submit(&mut self, file: FileId, operation: Operation, token: u64) -> Result<(), DiskError>;
     /// Like `submit`, for a directory operation. Both count toward the same limit.
     fn submit_names(&mut self, operation: NameOperation, token: u64) -> Result<(), DiskError>;
-    /// Collects completed operations into `done`. If `block` is true, first waits until an operation completes, or
-    /// until another thread wakes this one because it has new work. A disk that does not support such wake-ups returns
-    /// at once if no operation is in flight.
+    /// Collects completed operations into `done`. If `block` is true, the call first waits until an operation
+    /// completes, or until another thread wakes the calling thread to give it new work. If the disk does not support
+    /// these wake-ups and no operation is in flight, the call returns at once.
     fn wait(&mut self, block: bool, done: &mut Vec<Completion>) -> Result<(), DiskError>;
     /// Sleeps for at most `limit`, so that background work does not monopolize the device or the CPU. The sleep ends
     /// early if an operation completes or another thread wakes this one. The next [`Disk::wait`] still sees that event.

@@ -83,8 +83,8 @@ pub fn marker(disk: &mut dyn Disk) -> Result<Option<Markers>, StorageError> {
     Ok(Some(Marker::read(&read_range(disk, MARKER_NAME, 0, MARKER_LEN)?)))
 }
 
-/// Passes each item of a segment to `show`. Returns whether the segment is valid. A tail that looks torn counts as
-/// valid.
+/// Passes each item of a segment to `show`, and returns whether the segment is valid. A segment that appears to end in
+/// a torn write still counts as valid.
 ///
 /// # Errors
 /// If a disk operation fails.

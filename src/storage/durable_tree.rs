@@ -1,8 +1,9 @@
 //! A durable tree on any [`Disk`].
 //!
-//! [`DurableTree`] combines the log core, the tree and recovery, and runs on the calling thread. Every change is durable
-//! when its call returns, and the next [`DurableTree::over`] on the same directory recovers it. The server drives the
-//! same components from its own threads. [`Storage`](crate::Storage) is the public form, on a real directory.
+//! [`DurableTree`] combines the log core, the tree and recovery, and runs on the calling thread. (The server runs the
+//! same components on its own threads.) Each call returns only when its change is durable. The next
+//! [`DurableTree::over`] on the same directory recovers all changes. [`Storage`](crate::Storage) is the public API for
+//! a durable tree in a real directory.
 
 use std::collections::BTreeMap;
 
@@ -45,8 +46,7 @@ impl DurableTreeOptions {
     }
 }
 
-/// Why an operation was refused. With every variant except [`OperationError::Failed`], the operation has changed
-/// nothing.
+/// Why an operation was refused. The operation has changed nothing, unless the error is [`OperationError::Failed`].
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum OperationError {
     /// The znode does not exist or, for `create`, its parent does not.
@@ -234,7 +234,8 @@ impl DurableTree {
         if version == 0 {
             self.change(OpCode::CREATE, create)?;
         } else {
-            // A create always gives version 0, so a `setData` sets the requested version. A multi makes both atomic.
+            // A new znode always has version 0, so a `setData` must follow to set the requested version. A multi
+            // applies the two operations atomically.
             let set = Txn::SetData { path: path.into(), data: Some(data), version };
             let subs = vec![SubTxn { op: OpCode::CREATE, txn: create }, SubTxn { op: OpCode::SET_DATA, txn: set }];
             self.change(OpCode::MULTI, Txn::Multi(subs))?;

@@ -1,16 +1,18 @@
 //! The persistent epochs of an ensemble member, as in Apache's `QuorumPeer`. `accepted` is the highest epoch promised
 //! to a leader, and `current` is the epoch of the local history.
 //!
-//! Saving an epoch must be fast, because every election waits for it. It therefore avoids file system metadata updates:
-//! two one-block files are created once and overwritten in place, with all data in one sector. A save is reported as
-//! complete when both files are durable.
+//! Saving an epoch must be fast, because every election waits for the save. A save therefore avoids updating file
+//! system metadata. The epochs are stored in two copies, each a one-block file that is created once and then
+//! overwritten in place. All data of a copy fits in one sector. A save is reported as complete when both files are
+//! durable.
 //!
 //! A crash between the two writes leaves one old and one new copy. Either value is safe, because the save was not
 //! reported as complete. The greater value is used, because epochs normally only grow. A corrupted or missing copy is
 //! repaired from the other. If files exist but none is valid, reading fails.
 //!
-//! The current epoch decreases when recovery finds that records are lost ([`Epochs::after_loss`]). The log is repaired
-//! only after both copies are saved. So after a crash between the two writes, recovery finds the same loss again.
+//! The current epoch decreases when recovery finds that records are lost ([`Epochs::after_loss`]). Recovery saves both
+//! copies before it repairs the log. After a crash between the two writes, the log is still unrepaired, so the next
+//! recovery finds the same loss and lowers the epoch again.
 //!
 //! ```text
 //! epochs.1, epochs.2: offset size
@@ -28,9 +30,8 @@
 //! again.
 //!
 //! A third file holds the history id ([`HistoryId`]), which shows whether this server and its leader share a history.
-//! If the id and the epochs change together, the id file is written first. If that file is damaged or missing, the id
-//! is unknown. In that case the server compares its whole state with the leader's before it accepts the leader's state
-//! as a replacement.
+//! If the id and the epochs change together, the id file is written first. If the id file is damaged or missing, the id
+//! is unknown. The server then compares its whole state with the leader's state before it replaces its own.
 //!
 //! ```text
 //! epochs.history: offset size
@@ -113,9 +114,10 @@ impl Epochs {
 
     /// Returns the epochs of a member that may have lost the records after `last`, its last remaining zxid.
     ///
-    /// The history is marked as in doubt, and `current` falls back to the epoch of `last`. A later `current` would claim
-    /// that the member has all records of the earlier epochs. With that claim, the member would win an election against
-    /// a server with a longer log (seed 166211 of the simulator). `accepted` stays, because the promise still binds.
+    /// The history is marked as in doubt, and `current` falls back to the epoch of `last`. A higher `current` would
+    /// claim that the member has all records of the epochs before `current`. With that claim, the member would win an
+    /// election against a server with a longer log (seed 166211 of the simulator). `accepted` does not change, because
+    /// the member must still keep the promise that it made to a leader.
     pub fn after_loss(self, last: Zxid) -> Self {
         Self { current: self.current.min(last.epoch()), in_doubt: true, ..self }
     }
@@ -131,11 +133,12 @@ impl From<Epochs> for EpochChange {
 /// The epochs read at startup.
 pub(super) struct Found {
     pub(super) epochs: Epochs,
-    /// Whether the epoch files must be written. This is the case if a copy is corrupted, or if an epoch was derived
-    /// from the last zxid or from Apache's text files. The files must be written before anything is appended to the
-    /// log. Otherwise a new member could log a leader's transactions of epoch 5 and crash, still without epoch files.
-    /// Its next start would derive the epochs from the last zxid, and the member would wrongly appear to have taken
-    /// part in epoch 5.
+    /// Whether the epoch files must be written. This is the case if one of them is corrupted, or if an epoch was
+    /// derived from the last zxid or from Apache's text files.
+    ///
+    /// The files must be written before anything is appended to the log. Suppose that a new member without epoch files
+    /// logs a leader's transactions of epoch 5, and then crashes. Its next start would derive the epochs from the last
+    /// zxid. The member would then wrongly appear to have taken part in epoch 5.
     pub(super) is_unsaved: bool,
 }
 
@@ -151,13 +154,14 @@ pub fn is_epoch_file(name: &str) -> bool {
 
 /// Reads the epochs and checks them against `last`, the last zxid of the local history (`QuorumPeer.loadDataBase`).
 ///
-/// Apache refuses to start if the epoch of `last` is above `current`. This server starts, provided that the epoch of
-/// `last` is not above `accepted`. The situation is normal: a learner first saves the leader's history and then the new
-/// `current`, and may crash in between. Keeping the older `current` is safe, because the server then loses every
-/// election against servers with the newer epoch.
+/// Apache refuses to start if the epoch of `last` is above the `current` epoch. This server still starts, provided that
+/// the epoch of `last` is not above the `accepted` epoch. A crash can cause this state, because a learner saves the
+/// leader's history before it saves the new `current`. Keeping the older `current` is safe, because the server then
+/// loses every election against servers with the newer epoch.
 ///
 /// # Errors
-/// If both files are damaged, or the epochs contradict each other or the history.
+/// Fails if both epoch files are damaged, if the two epochs contradict each other, or if they contradict the local
+/// history.
 pub(super) fn read(disk: &mut dyn Disk, last: Zxid) -> Result<Found, StorageError> {
     let saved = Copies::read(disk)?;
     let of_history = last.epoch();
@@ -181,7 +185,7 @@ pub(super) fn read(disk: &mut dyn Disk, last: Zxid) -> Result<Found, StorageErro
 /// the epoch of `last` is used instead.
 ///
 /// # Errors
-/// If the epochs contradict each other or the history.
+/// If the two epochs are inconsistent with each other or with the zxid `last`.
 pub(super) fn of_apache(accepted: Option<Epoch>, current: Option<Epoch>, last: Zxid) -> Result<Epochs, StorageError> {
     let of_history = last.epoch();
     let found = Epochs {
@@ -246,9 +250,9 @@ pub(super) fn save(disk: &mut dyn Disk, change: EpochChange) -> Result<(), Stora
     Ok(())
 }
 
-/// Syncs the epoch files that [`read`] has read. This is needed when the disk is too full to write them again. A killed
-/// server or a torn write may have left an epoch in the files that is not durable yet. Without the sync, the server
-/// could use that epoch and then lose it in a power failure.
+/// Syncs the epoch files that [`read`] has read. Call it when the disk is too full to rewrite them. After a killed
+/// process or a torn write, the files may hold an epoch that is not durable yet. Without the sync, the server could use
+/// that epoch and then lose it in a power failure.
 pub(super) fn sync(disk: &mut dyn Disk) -> Result<(), StorageError> {
     for entry in disk.list()?.into_iter().filter(|entry| COPY_NAMES.contains(&entry.name.as_str())) {
         let file = disk.open(&entry.name)?;
@@ -304,7 +308,7 @@ impl Copies {
         }
     }
 
-    /// Writes one copy durably. Returns whether the directory still needs a sync.
+    /// Writes one copy of the epoch file and syncs it. Returns whether the directory still needs a sync.
     fn write(&self, disk: &mut dyn Disk, index: usize, epochs: Epochs) -> Result<bool, StorageError> {
         let name = COPY_NAMES[index];
         if self.whole[index] {

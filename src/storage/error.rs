@@ -28,7 +28,7 @@ pub enum StorageError {
         file: String,
         /// The byte offset in the missing file at which the required data begins or ends.
         offset: u64,
-        /// A description of what shows that the file must have existed.
+        /// The evidence that the file must have existed.
         what: String,
     },
     /// The files are valid individually, but inconsistent with each other.

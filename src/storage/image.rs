@@ -30,8 +30,8 @@ const NULL_LEN: u32 = u32::MAX;
 
 /// Serializes one version of the tree and its sessions.
 ///
-/// Creating an `ImageSource` takes constant time. There can be many ACLs, so the thread that writes the snapshot
-/// collects them later.
+/// Creating an `ImageSource` takes constant time. Collecting the ACLs does not, because there can be many. That work is
+/// therefore left to the thread that writes the snapshot.
 pub struct ImageSource {
     records: LazyCell<Records, Box<dyn FnOnce() -> Records + Send>>,
     is_foreign: bool,

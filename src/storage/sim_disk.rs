@@ -91,7 +91,8 @@ struct Device {
     under_way: Vec<UnderWay>,
     /// Whether durable writes complete within `submit`.
     writes_at_once: bool,
-    /// Completions of writes that finished within `submit` and are not collected yet, each with its handle's id.
+    /// The completions that are not collected yet, for writes that finished within `submit`. Each is stored with the id
+    /// of the disk handle that submitted the write.
     finished: Vec<(u64, Completion)>,
     /// Writes that were in flight when the power was cut: inode, offset, bytes.
     interrupted: Vec<(u64, u64, Vec<u8>)>,
@@ -171,7 +172,8 @@ impl Inode {
     /// Returns the file's contents after a simulated power failure.
     fn after_cut(&self, random: &mut u64) -> Sparse {
         let mut bytes = self.synced.clone();
-        // Each unsynced sector survives with probability `odds` / 4, so "none" and "all" are common outcomes.
+        // Each unsynced sector survives with probability `odds` / 4. The values 0 and 4 make it common that no sector
+        // survives or that all do.
         let odds = [0, 1, 2, 4][(draw(random) % 4) as usize];
         if self.bytes.len() != bytes.len() && draw(random).is_multiple_of(2) {
             bytes.resize(self.bytes.len());
@@ -322,7 +324,7 @@ impl SimDisk {
         self.device().used()
     }
 
-    /// Makes the `n`-th write from now on fail (1: the next).
+    /// Makes one future write fail. `n` is 1 for the next write, 2 for the write after that, and so on.
     pub fn fail_write(&self, n: u64) {
         let mut device = self.device();
         device.fail_write = Some(device.writes + n);
@@ -434,7 +436,8 @@ impl Device {
         self.name_changes_synced + self.name_changes.len() as u64
     }
 
-    /// Makes the first `through` directory changes durable.
+    /// Makes directory changes durable. `through` is the number of changes to cover, counted from the first change on
+    /// this disk.
     fn sync_names(&mut self, through: u64) -> Result<(), DiskError> {
         self.begin("sync-directory", "", 0)?;
         self.syncs += 1;

@@ -1,4 +1,5 @@
-//! The result of reading a data directory: a valid log, and every repair that must precede the next write.
+//! The result of reading a data directory: the valid part of the log, and the repairs that are needed before the next
+//! write.
 
 use super::disk::Disk;
 use super::epochs::Epochs;
@@ -23,10 +24,11 @@ pub struct UnrepairedLog {
 /// Epochs that must be saved before the first write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EpochRepair {
-    /// The epoch files are missing, corrupted or out of date. The next start would derive the same epochs again.
+    /// The epoch files are missing, corrupted or out of date. This save may be skipped on a full disk, because the next
+    /// start would derive the same epochs again.
     Rewrite(Epochs),
-    /// The member has lost records. The save must succeed before the log is repaired, because the repair removes the
-    /// evidence of the loss.
+    /// The member has lost records. These epochs must be saved before the log is repaired, because the repair removes
+    /// the evidence of the loss.
     RecordLoss(Epochs),
 }
 

@@ -1,7 +1,7 @@
 //! The server's TLS configuration: its private keys, trusted certificates, protocol versions and cipher suites.
 //!
-//! Session resumption is disabled. ZooKeeper connections are long-lived, and this way every handshake verifies the
-//! client's certificate.
+//! TLS session resumption is disabled, so that every handshake verifies the client's certificate. Resumption would gain
+//! little, because ZooKeeper connections are long-lived.
 
 use std::fmt;
 use std::sync::{Arc, LazyLock};
@@ -66,8 +66,9 @@ impl fmt::Debug for Acceptor {
     }
 }
 
-/// The offered cipher suites, strongest first. For TLS 1.2, rustls's limit on the number of records per key is removed.
-/// [`Session::is_worn`](super::Session::is_worn) enforces a more precise limit instead.
+/// Returns the cipher suites that the server offers, strongest first. rustls limits the number of records per key, but
+/// this function removes that limit from the TLS 1.2 suites. [`Session::is_worn`](super::Session::is_worn) enforces a
+/// more precise limit for them.
 fn offered_suites() -> &'static [SupportedCipherSuite] {
     static OFFERED: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::new(|| {
         let suites = ring::DEFAULT_CIPHER_SUITES.iter();
@@ -117,8 +118,8 @@ pub(super) fn limited_provider(
 }
 
 impl Acceptor {
-    /// Presents `keys` to clients and verifies their certificates against `trusted`. If given, `suites` restricts the
-    /// cipher suites by [their names](cipher_suites).
+    /// Creates an acceptor that presents `keys` to clients and verifies their certificates against `trusted`. If
+    /// `suites` is given, the acceptor allows only the cipher suites with [those names](cipher_suites).
     ///
     /// # Errors
     /// If a setting is missing or unusable.

@@ -1,5 +1,6 @@
-//! Parses the X.509 fields (RFC 5280) that are needed beyond webpki's checks: version, names, validity and key. Also
-//! formats a subject as Java does (RFC 2253, `X500Principal.getName`), which gives a client's identity.
+//! Parses the X.509 fields (RFC 5280) that this server needs in addition to webpki's checks: version, names, validity
+//! and key. Also formats a certificate's subject as Java does (RFC 2253, `X500Principal.getName`). The formatted
+//! subject is the client's identity.
 //!
 //! The input comes from unauthenticated clients.
 

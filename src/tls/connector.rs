@@ -84,7 +84,8 @@ impl Connector {
     pub(super) fn name(&self, host: &str) -> Result<ServerName<'static>, String> {
         match ServerName::try_from(host.to_owned()) {
             Ok(name) => Ok(name),
-            // The name is invalid but never checked. Use a placeholder IP address, which rustls does not send as SNI.
+            // The host name is invalid, but this connector does not check host names. Use a placeholder IP address,
+            // which rustls does not send as SNI.
             Err(_) if self.names == HostNames::Ignored => Ok(ServerName::from(std::net::IpAddr::from([0; 4]))),
             Err(_) => Err(format!("{host} is not a valid host name for a certificate")),
         }

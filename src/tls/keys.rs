@@ -1,7 +1,7 @@
-//! Loads private keys and their certificates for the TLS library, and explains why a key is unusable.
+//! Loads private keys and their certificates for the TLS library. If a key is unusable, the error explains why.
 //!
-//! Java's keytool omits the public key from EC private keys, as RFC 5915 allows. The library requires it, so such a key
-//! is re-encoded with the public key from its certificate.
+//! Java's keytool omits the public key from EC private keys, as RFC 5915 allows. The TLS library requires the public
+//! key. This module therefore takes the public key from the certificate, and re-encodes the private key with it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ const SECP256R1: &str = "1.2.840.10045.3.1.7";
 const SECP384R1: &str = "1.3.132.0.34";
 const SECP521R1: &str = "1.3.132.0.35";
 
-/// The RSA key sizes, in bits, that the library can sign with.
+/// The RSA key sizes, in bits, that the TLS library accepts for signing.
 const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=4096;
 
 /// A private key and its certificate chain, leaf first.
@@ -103,8 +103,8 @@ fn certified(Identity { key, chain }: Identity) -> Result<CertifiedKey, TlsError
     let stranger = || TlsError::Certificate("it belongs to another key".to_owned());
     let key = match ring::default_provider().key_provider.load_private_key(key) {
         Ok(key) => key,
-        // `with_public_key` added the certificate's public key to this EC private key. Loading fails if the two keys
-        // are not a pair.
+        // For an EC key, `with_public_key` has combined the private key with the certificate's public key. Loading
+        // fails if the two are not a pair, so report that the certificate belongs to another key.
         Err(_) if is_curve => return Err(stranger()),
         Err(error) => return Err(TlsError::Key(error.to_string())),
     };
@@ -114,7 +114,7 @@ fn certified(Identity { key, chain }: Identity) -> Result<CertifiedKey, TlsError
     Ok(CertifiedKey::new(chain, key))
 }
 
-/// Describes the certificate's key type if the library cannot sign with it.
+/// Returns a description of the certificate's key type if the TLS library cannot sign with keys of that type.
 fn unsupported_kind(own: &Certificate<'_>) -> Option<String> {
     let mut algorithm = Der(own.key_algorithm);
     let name = oid_text(algorithm.expect(tag::OID).ok()?.body);
@@ -155,7 +155,8 @@ fn ec_number<'a>(key: &'a PrivateKeyDer<'_>) -> Option<&'a [u8]> {
 
 /// Encodes an EC key (RFC 5208 and 5915) from its private scalar and the certificate's public key.
 fn with_public_key(number: &[u8], own: &Certificate<'_>) -> PrivateKeyDer<'static> {
-    // Pad the scalar with leading zeros to one coordinate's length. The public key is one byte plus two coordinates.
+    // Pad the scalar with leading zeros until it is as long as one coordinate. The public key consists of one byte and
+    // two coordinates, so half its length, rounded down, is the length of a coordinate.
     let mut secret = vec![0; (own.key.len() / 2).saturating_sub(number.len())];
     secret.extend_from_slice(number);
     let public = put(tag::BIT_STRING, &[&[0], own.key]);

@@ -63,7 +63,7 @@ impl Session {
     /// send.
     ///
     /// # Errors
-    /// If host names are verified, and `host` is neither a valid DNS name nor an IP address.
+    /// If host name verification is enabled and `host` is neither a valid DNS name nor an IP address.
     pub fn connect(connector: &Connector, host: &str) -> Result<Self, String> {
         let mut connection = ClientConnection::new(connector.config(), connector.name(host)?)
             .unwrap_or_else(|error| panic!("a configuration that was accepted cannot be used: {error}"));
@@ -124,7 +124,7 @@ impl Session {
         self.tls.wants_write()
     }
 
-    /// Appends the TLS records that are ready to send to `sealed`: encrypted data, handshake messages and alerts.
+    /// Appends the unsent TLS records to `sealed`. They contain encrypted data, handshake messages and alerts.
     pub fn unsent(&mut self, sealed: &mut Vec<u8>) {
         while self.tls.wants_write() {
             self.tls.write_tls(sealed).expect("writing to a Vec cannot fail");

@@ -1,7 +1,7 @@
-//! Verifies the certificates of clients, and those of servers for a [`connector`](super::connector).
+//! Verifies client certificates. Also verifies server certificates on behalf of a [`connector`](super::connector).
 //!
-//! webpki does the verification. Three extra rules match Java's trust manager (PKIX), on which existing trust stores
-//! rely:
+//! The webpki crate does the verification. Existing trust stores rely on the behavior of Java's trust manager (PKIX),
+//! so this module adds three rules to match it:
 //!
 //! - A certificate in the trust store is itself trusted while it is valid. This is the usual way to admit clients with
 //!   self-signed certificates.
@@ -37,10 +37,11 @@ pub struct Trust {
 }
 
 impl Trust {
-    /// Trusts the certificates of a trust store. With `is_mandatory`, a client must present a certificate.
+    /// Creates a `Trust` from the certificates of a trust store. If `is_mandatory` is true, a client must present a
+    /// certificate.
     ///
     /// # Errors
-    /// The index of an invalid certificate and the reason.
+    /// Fails if a certificate is invalid. The error contains the certificate's index and the reason.
     pub fn new(
         certificates: Vec<CertificateDer<'static>>,
         is_mandatory: bool,

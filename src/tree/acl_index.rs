@@ -12,9 +12,9 @@ const IP: &str = "ip";
 /// The index of one ACL. It does not hold the ACL's bytes, so calls must pass the ACL that it was built from.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct AclIndex {
-    /// The ACL's entries of all schemes except `ip`, sorted by scheme and id. Entries with the same scheme and id are
-    /// merged into one element. An element holds the offset of one of those entries in the ACL's bytes, and the union
-    /// of their permissions.
+    /// One element for each distinct scheme and id in the ACL, sorted by scheme and id. The `ip` scheme is left out. An
+    /// element holds the byte offset of an ACL entry with that scheme and id, and the combined permissions of all such
+    /// entries.
     named: Box<[(u32, Perms)]>,
     ranges: Box<[(IpRange, Perms)]>,
 }
@@ -55,8 +55,8 @@ impl AclIndex {
         self.named.len()
     }
 
-    /// The ids of `scheme` in sorted order, with their permissions. Not for the `ip` scheme, which is indexed
-    /// separately.
+    /// The ids of `scheme` in sorted order, with their permissions. Do not use this for the `ip` scheme, which is
+    /// indexed separately.
     pub(super) fn names<'l>(&self, list: &'l AclList<'_>, scheme: &str) -> impl Iterator<Item = (&'l [u8], Perms)> {
         let from = self.named.partition_point(|(at, _)| list.name_at(*at).0 < scheme.as_bytes());
         let named = self.named[from..].iter().map(|(at, perms)| (list.name_at(*at), *perms));

@@ -54,7 +54,7 @@ impl AclEntry {
         self.index.of_name(&self.list, scheme, id)
     }
 
-    /// The union of the permissions granted to all ids of a scheme other than `ip`.
+    /// The union of the permissions granted to all ids of `scheme`, which must not be `ip`.
     pub fn of_scheme(&self, scheme: &str) -> Perms {
         self.index.of_scheme(&self.list, scheme)
     }

@@ -15,7 +15,7 @@ pub const TTL_MAX_MS: i64 = 0xff_ffff_ffff;
 /// The top byte of `ephemeralOwner`. If extended types are enabled, `0xff` in this byte marks a special znode type,
 /// such as TTL.
 const EXTENDED_MASK: i64 = 0xff << 56;
-/// The bits of an extended owner that identify its feature. TTL is feature 0.
+/// In an `ephemeralOwner` that starts with `0xff`, these 16 bits select the special znode type. The value 0 means TTL.
 const FEATURE_MASK: i64 = 0xffff << 40;
 
 /// How `ephemeralOwner` is interpreted. Each server reads these options from its own configuration, and all members
@@ -45,8 +45,8 @@ pub enum OwnerKind {
 
 impl OwnerKind {
     /// Determines a znode's type from its `ephemeralOwner` (`EphemeralType.get`). TTL is the only extended type that is
-    /// defined. An owner that marks any other extended type is treated as a session id, whereas Apache throws an
-    /// exception.
+    /// defined. If `owner` encodes any other extended type, this function treats it as a session id, whereas Apache
+    /// throws an exception.
     pub const fn of(owner: i64, options: OwnerOptions) -> Self {
         if owner == 0 {
             Self::Persistent

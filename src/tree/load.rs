@@ -21,14 +21,14 @@ use crate::ids::Zxid;
 use crate::wire::acl::AclList;
 use crate::wire::session_key::SessionKey;
 
-/// Why the znodes do not form a tree. They decoded correctly, so the cause is corruption that no checksum caught, or a
-/// bug in the snapshot's writer.
+/// The reason why the loaded znodes do not form a tree. The znodes were decoded without error, so the cause is either
+/// corruption that no checksum caught or a bug in the snapshot's writer.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum LoadError {
     /// No znode at "/".
     #[error("the root znode is missing")]
     NoRoot,
-    /// The znode's parent is missing, or its path is invalid.
+    /// The znode has an invalid path, or its parent is missing.
     #[error("the znode {0} has no parent")]
     DanglingParent(SharedStr),
     /// Two znodes have the same path.
@@ -162,8 +162,8 @@ impl Part {
 /// Runs two closures, sequentially or in parallel, and returns when both have finished.
 pub type Both<'a> = &'a dyn Fn(&mut (dyn FnMut() + Send), &mut (dyn FnMut() + Send));
 
-/// The children of one parent, as a tuple. The first field is the path of any one child, from which the parent's path
-/// is derived. The second is the child map, and the third is the number and size of the children.
+/// The children of one parent, in three fields. The first is the path of any one child, from which the parent's path is
+/// derived. The second is the map of child names. The third holds the number of children and their total size.
 type Family = (SharedStr, Map<ChildName>, Usage);
 
 /// Builds a tree from the parts of a snapshot.
@@ -327,7 +327,7 @@ mod tests {
             let path: SharedStr = format!("{}/{number}", parent.trim_end_matches('/')).as_str().into();
             let from = names.len();
             names.push(ChildName(path.clone()));
-            // Simulate a hash collision among all parents but the last.
+            // Simulate a hash collision: all parents except `/a/a` get the same hash.
             let (parent_hash, usage) = (u64::from(parent == "/a/a"), Usage::of_znode(&path, 0));
             siblings.push(Siblings { parent_hash, path, from, to: from + 1, usage });
         }

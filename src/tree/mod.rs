@@ -1,8 +1,9 @@
 //! The in-memory tree of znodes.
 //!
 //! [`Tree`] is the single writer. [`Tree::apply`] corresponds to Apache's `DataTree.processTxn`, but reports
-//! [`Change`]s instead of firing watches. [`Tree::create_version`] ends a batch and returns an immutable [`Version`], which any
-//! thread can read for any length of time while the writer continues. A [`View`] gives read access to either.
+//! [`Change`]s instead of firing watches. [`Tree::create_version`] ends a batch and returns an immutable [`Version`].
+//! Any thread can read that version for any length of time while the writer continues. A [`View`] gives read access to
+//! the writer's tree or to a version.
 //!
 //! All znodes are in one persistent map from path to znode ([`map`]). A version holds only pointers to the roots of a
 //! few data structures. It is therefore cheap to create, and shares all unchanged nodes with other versions.

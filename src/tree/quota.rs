@@ -49,7 +49,7 @@ pub struct StatsTrack<'a> {
     pub count_hard_limit: Option<i64>,
     /// The hard limit on the total data size (`byteHardLimit`).
     pub byte_hard_limit: Option<i64>,
-    /// Numbers with unknown names. They are preserved unchanged.
+    /// The numbers whose names this server does not recognize. They are preserved unchanged.
     others: BTreeMap<Cow<'a, str>, i64>,
 }
 
@@ -59,12 +59,12 @@ impl<'a> StatsTrack<'a> {
         Self { count: Some(count), bytes: Some(bytes), ..Self::default() }
     }
 
-    /// Parses `count=4,bytes=5=;countHardLimit=10;byteHardLimit=10`. Clients can write anything here, so malformed
-    /// pairs are skipped (Apache throws an exception).
+    /// Parses a quota's text, such as `count=4,bytes=5=;countHardLimit=10;byteHardLimit=10`. Clients can store any text
+    /// in a quota znode, so this function skips malformed pairs. Apache throws an exception for them.
     ///
-    /// If the text is very long, only its first pairs are read. Every write in a subtree with a quota parses this text,
-    /// so parsing must stay fast. The usage values (`count` and `bytes`) are still read, because Apache writes them
-    /// first.
+    /// Every write in a subtree with a quota parses this text, so parsing must stay fast. If the text is very long,
+    /// this function therefore reads only the first pairs. These include the usage values (`count` and `bytes`),
+    /// because Apache writes them first.
     pub fn parse(data: &'a [u8]) -> Self {
         let mut track = Self::default();
         let Ok(text) = std::str::from_utf8(first_pairs(data)) else { return track };
@@ -116,8 +116,8 @@ impl fmt::Display for StatsTrack<'_> {
     }
 }
 
-/// The ancestors of `path` (shortest first, without the root) and `path` itself, each with its
-/// [`hash_str`](super::map::hash_str). Paths may be thousands of levels deep, so all are hashed in one pass.
+/// Yields the ancestors of `path` except the root, shortest first, and then `path` itself. Each path comes with its
+/// [`hash_str`](super::map::hash_str). A path may be thousands of levels deep, so all hashes are computed in one pass.
 pub(super) fn way_to(seed: u64, path: &str) -> impl Iterator<Item = (&str, u64)> {
     let mut hasher = PrefixHasher::new(seed, path.as_bytes());
     let slashes = path.match_indices('/').map(|(at, _)| at).filter(|at| *at > 0);

@@ -1,13 +1,14 @@
-//! Keeps the number and the data size of every znode's descendants, so that no request has to count a large subtree.
+//! Tracks how many descendants each znode has and how much data they hold, so that no request has to count a large
+//! subtree.
 //!
 //! Creating a quota needs the descendant count and the data size immediately, on every member and also during log
 //! replay. `getAllChildrenNumber` needs only the count.
 //!
-//! A znode's *total* is the number of its descendants together with their data size. The totals are not stored in the
-//! znodes, because each change would then have to copy all ancestors for the next version. Instead, the writer keeps
-//! them in one array, where each total links to the total of the parent znode. A change follows these links, which
-//! costs a few instructions per level of its path. Readers cannot access the array. For them, each version stores a
-//! copy of the descendant counts, but only for [`LARGE`] subtrees.
+//! A znode's *total* is a pair: the number of its descendants, and the size of their data. The totals are not stored in
+//! the znodes, because each change would then have to copy all ancestors for the next version. Instead, the writer
+//! keeps the totals in one array, where each total links to the total of the parent znode. The writer follows these
+//! links to update the ancestors of a changed znode, which costs a few instructions per ancestor. Readers cannot access
+//! the array. So each version stores a copy of the descendant counts for its readers, but only for [`LARGE`] subtrees.
 //!
 //! A znode has a total only while it has children. The root has none, because the view already knows the znode count
 //! and the data size of the whole tree.
@@ -63,8 +64,8 @@ impl Usage {
     }
 }
 
-/// The number and size of one znode's descendants. If the number is zero, this element of the array is unused and can
-/// be assigned to another znode.
+/// The number and data size of one znode's descendants. A `Total` with no descendants is a free element of the array,
+/// and can be assigned to another znode.
 #[derive(Clone, Copy, Default)]
 struct Total {
     /// Identifies the `Total` that belongs to the znode's parent.
@@ -77,8 +78,9 @@ struct Total {
 pub(super) struct Subtrees {
     totals: Vec<Total>,
     unused: Vec<SubtreeId>,
-    /// The subtrees whose descendant counts have changed but are not yet copied to the `View` that readers use. The
-    /// counts of a listed subtree's ancestors may need copying too. Empty between transactions.
+    /// The subtrees whose descendant counts have changed but are not yet copied to the `View` that readers use. If a
+    /// subtree is in this list, the counts of its ancestors may have to be copied too. The list is empty between
+    /// transactions.
     outdated: Vec<SubtreeId>,
 }
 
@@ -95,8 +97,8 @@ impl Subtrees {
         })
     }
 
-    /// Links the total `subtree`, which belongs to the znode at `path`, to the total of that znode's parent. Later
-    /// changes follow this link to update the ancestors' totals.
+    /// Links the total of the znode at `path` to the total of its parent. `subtree` is the id of the znode's own total.
+    /// Later changes follow this link to update the ancestors' totals.
     pub(super) fn link(&mut self, view: &View, subtree: SubtreeId, path: &str) {
         if let Some(total) = self.totals.get_mut(subtree.index()) {
             total.above = subtree_around(view, path);
@@ -132,9 +134,9 @@ impl Subtrees {
         self.outdated.extend(outdated.filter(|subtree| self.outdated.last() != Some(subtree)));
     }
 
-    /// Updates the view's descendant counts of large subtrees with the changes made by [`Self::add`] and
-    /// [`Self::remove`]. Call it once per transaction, not once per znode. A transaction can change many znodes, and
-    /// each may have thousands of ancestors with large subtrees.
+    /// Updates `large`, the view's copy of the descendant counts of large subtrees, after calls to [`Self::add`] and
+    /// [`Self::remove`]. Call this function once per transaction, not once per znode. A transaction can change many
+    /// znodes, and each znode may have thousands of ancestors with large subtrees.
     #[inline]
     pub(super) fn publish(&mut self, large: &mut Map<Descendants>, heap: &mut Heap) {
         while let Some(outdated) = self.outdated.pop() {
@@ -158,7 +160,8 @@ impl Subtrees {
         }
     }
 
-    /// Records that the data of the znode at `path` changed from `before` to `after` bytes.
+    /// Updates the totals after the data of the znode at `path` has changed size. `before` and `after` are the old and
+    /// the new size in bytes.
     #[inline]
     pub(super) fn resize(&mut self, view: &View, path: &str, before: usize, after: usize) {
         if before != after {
@@ -182,8 +185,8 @@ impl Subtrees {
         for znode in gone {
             self.shift(head, znode.path(), usage(znode).negated());
         }
-        // Restore the parent links first. After the state `was`, a slot in `totals` may have been reused for a znode
-        // with a different parent.
+        // Restore the parent links before adding the usage back. A slot in `totals` may have been reused, between `was`
+        // and `head`, for a znode with a different parent.
         for znode in &back {
             self.link(was, znode.children.subtree(), znode.path());
         }

@@ -22,10 +22,12 @@ impl View {
     /// state of the same history.
     ///
     /// A znode is identified by its path, czxid and ctime. In a later state of the same history, each znode of `self`
-    /// either still exists and is at least as new, or has been deleted. If it has been deleted, its parent's pzxid must
-    /// be higher than the zxid of `self`. If none of the znodes exists in `other`, nothing proves a common history, so
-    /// that also counts as a loss. Ephemerals are ignored because they end with their sessions. The run time is linear
-    /// in the number of znodes.
+    /// is either unchanged, newer or deleted. The parent of a deleted znode must have a pzxid higher than the zxid of
+    /// `self`.
+    ///
+    /// This function also reports a loss if none of the znodes exists in `other`, because then nothing proves a common
+    /// history. It ignores ephemerals, because they end with their sessions. The run time is linear in the number of
+    /// znodes.
     pub fn loss_by(&self, other: &Self) -> Option<Loss> {
         let (mut znodes, mut survivors, mut oldest) = (0, 0, i64::MAX);
         let (mut first, mut lost) = (None, None);
@@ -37,8 +39,8 @@ impl View {
             survivors += usize::from(later.is_some());
             let is_explained = match later {
                 Some(later) => is_later(znode, later),
-                // The znode is missing from `other`, so its deletion must have raised the parent's pzxid. If the parent
-                // is missing too, the loop checks the parent separately.
+                // The znode is missing from `other`. If it was deleted, then its parent has a newer pzxid there. If the
+                // parent is missing too, another iteration of this loop checks the parent.
                 None => other.znode(parent(znode)).is_none_or(|parent| parent.persisted().pzxid > self.zxid()),
             };
             if !is_explained {

@@ -145,7 +145,7 @@ impl View {
         self.session_key.is_some_and(|key| key.stage == KeyStage::InUse)
     }
 
-    /// Hashes with the tree's secret seed, so clients cannot construct collisions.
+    /// Returns the hash of `text`. The hash uses the tree's secret seed, so clients cannot construct collisions.
     pub fn hash(&self, text: &[u8]) -> u64 {
         hash_bytes(self.seed, text)
     }
@@ -276,8 +276,8 @@ impl Walk {
         self.left
     }
 
-    /// Passes znodes to `visit` until it returns false or none remain. The next call resumes after the last visited
-    /// znode. Returns true when all have been visited.
+    /// Calls `visit` for each remaining znode, and stops early if `visit` returns false. The next call of this method
+    /// resumes after the last visited znode. Returns true once all znodes have been visited.
     pub fn visit(&mut self, mut visit: impl FnMut(&Znode) -> bool) -> bool {
         let nodes = &self.version.nodes;
         let mut iter = self.cursor.as_ref().map_or_else(|| nodes.iter(), |cursor| nodes.iter_from(cursor));
@@ -302,7 +302,8 @@ impl Walk {
 /// It first visits the znodes with children, shortest path first. It then visits the rest like [`Walk`], releasing
 /// memory as it goes. The first call scans all znodes to find the parents.
 pub struct Descent {
-    /// The znodes with children that are not visited yet, in reverse order. `None` before the first call to `visit`.
+    /// The paths of the parent znodes that remain to be visited. The last entry is visited next. `None` before the
+    /// first call to `visit`.
     parents: Option<Vec<SharedStr>>,
     rest: Walk,
 }

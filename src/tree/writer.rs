@@ -42,7 +42,7 @@ const CONFIG: &str = "/zookeeper/config";
 /// Tree settings.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Options {
-    /// Seeds the maps' hash. Clients should not be able to guess it.
+    /// The seed for the hash function of the tree's maps. Clients should not be able to guess it.
     pub hash_seed: u64,
     /// `digest.enabled`: whether to keep the digest up to date.
     pub digest_enabled: bool,
@@ -107,8 +107,8 @@ pub struct Change {
     pub path: SharedStr,
     /// The transaction that caused the change.
     pub zxid: Zxid,
-    /// The ACL that must grant READ permission to a watcher before it receives the event. It is the znode's own ACL, or
-    /// the parent's ACL for a change of children.
+    /// A watcher receives the event only if this ACL grants it READ permission. This is the znode's own ACL, or the
+    /// parent's ACL for a change of children.
     pub acl: Arc<AclEntry>,
     /// Which kinds of watches to trigger: data watches, child watches or both.
     pub tables: Tables,
@@ -280,8 +280,8 @@ impl Tree {
             let mut behind_error = false;
             for sub in subs {
                 if !is_of_multi(sub.op, &sub.txn) {
-                    // This operation is not allowed in a multi. Like Apache, skip the rest and count the multi as
-                    // applied.
+                    // This operation is not allowed in a multi. Like Apache, skip it and all later operations, and
+                    // treat the multi as applied.
                     break;
                 }
                 behind_error |= sub.op == OpCode::ERROR;
@@ -577,7 +577,8 @@ impl Tree {
         }
     }
 
-    /// Adds the znode at `path`, which must have no data, to its parent's children. Does nothing if there is no parent.
+    /// Adds the znode at `path` to its parent's children. The znode must have no data. Does nothing if the parent does
+    /// not exist.
     fn list_child(&mut self, path: SharedStr) {
         let Some((parent_path, _)) = split_path(&path) else { return };
         let Some(parent) = self.head.nodes.get_mut(&mut self.heap, parent_path) else { return };
@@ -587,9 +588,9 @@ impl Tree {
         self.subtrees.publish(&mut self.head.large, &mut self.heap);
     }
 
-    /// Adds a new child to the totals (the number and size of descendants) of all its ancestors. `subtree` identifies
-    /// the parent's total. `is_first` means that this is the parent's first child, so the total is new and must be
-    /// linked to the grandparent's.
+    /// Each parent znode has a *total*: the number and size of its descendants. This function adds a new child to the
+    /// totals of all its ancestors. `subtree` identifies the parent's total. If `is_first` is true, the parent had no
+    /// children before, so its total is new and must be linked to the grandparent's total.
     fn count_child(&mut self, parent_path: &str, subtree: SubtreeId, is_first: bool, child: Usage) {
         if is_first {
             self.subtrees.link(&self.head, subtree, parent_path);
@@ -706,7 +707,8 @@ fn raise(parent: &mut Znode, cversion: i32, zxid: Zxid) {
     }
 }
 
-/// The path length in UTF-16 units, as in Java, plus the data length.
+/// The size of a znode: the length of its path plus the length of its data. As in Java, the path is measured in UTF-16
+/// units.
 pub(super) fn size_of_znode(znode: &Znode) -> u64 {
     let path = if znode.path.is_ascii() { znode.path.len() } else { znode.path.encode_utf16().count() };
     (path + znode.data_len()) as u64

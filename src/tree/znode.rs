@@ -1,8 +1,8 @@
 //! Znodes, and the small index entries that refer to them by path.
 //!
-//! A tree holds millions of znodes, so each takes only 96 bytes plus its path and data. Path and data are one
-//! allocation each. Older versions, the parent's child map, the session's ephemeral list and watch events share these
-//! allocations. A stat change therefore copies neither path nor data.
+//! A tree holds millions of znodes, so a znode must be small: it takes 96 bytes plus its path and data. The path and
+//! the data each have their own allocation. Older versions, the parent's child map, the session's ephemeral list and
+//! watch events share these allocations. A stat change therefore copies neither path nor data.
 
 use std::hint::black_box;
 use std::ops::Deref;
@@ -107,7 +107,8 @@ impl Znode {
             ctime: stat.ctime,
             mtime: stat.mtime,
             version: stat.version,
-            // The stored cversion counts creations. Clients see creations + deletions = 2 * creations - children.
+            // The stored cversion counts only the creations of children, but clients see creations plus deletions. The
+            // deletions equal the creations minus the current children, so that sum is `2 * creations - children`.
             cversion: stat.cversion.wrapping_mul(2).wrapping_sub(num_children),
             aversion: stat.aversion,
             ephemeral_owner: self.owner().unwrap_or(SessionId::NONE),
@@ -252,8 +253,8 @@ fn name_in(path: &str) -> &str {
 pub(super) struct SubtreeId(u32);
 
 impl SubtreeId {
-    /// The id of a znode that has no total, such as the root or a znode without children. This index is out of range,
-    /// so a lookup finds nothing.
+    /// The id for znodes that have no total, such as the root or a znode without children. As an index, this value is
+    /// out of range, so a lookup finds nothing.
     pub(super) const NONE: Self = Self(u32::MAX);
 
     pub(super) fn at(index: usize) -> Self {
@@ -282,14 +283,14 @@ impl Children {
         Self(Some(Box::new((names, subtree))))
     }
 
-    /// Identifies the entry that holds the count and the data size of these children and their descendants (see
-    /// `subtrees`).
+    /// Returns the id of the parent's entry in `subtrees`. That entry holds the number of the parent's descendants and
+    /// their total data size.
     pub(super) fn subtree(&self) -> SubtreeId {
         self.present().map_or(SubtreeId::NONE, |(_, subtree)| *subtree)
     }
 
-    /// Adds a child. For the first child, calls `open` to allocate the parent's total (the number and size of its
-    /// descendants). Returns true if this was the first child.
+    /// Adds a child, and returns true if it is the first one. For the first child, calls `open` to allocate the
+    /// counters that hold the number and size of the parent's descendants.
     pub(super) fn list(&mut self, heap: &mut Heap, path: SharedStr, open: impl FnOnce() -> SubtreeId) -> bool {
         let (names, subtree) = &mut **self.0.get_or_insert_default();
         let is_first = names.is_empty();
@@ -328,8 +329,8 @@ impl Deref for Children {
 }
 
 impl Clone for Znode {
-    /// Only the map may clone a znode, because the clone shares its child map with the original. This is safe when the
-    /// clone replaces the original in the current version.
+    /// Only the map that stores a znode may clone it, because the clone and the original share their set of children.
+    /// The sharing is safe when the clone replaces the original in the current version.
     fn clone(&self) -> Self {
         Self { path: self.path.clone(), data: self.data.clone(), children: self.children.share(), ..*self }
     }
@@ -381,12 +382,14 @@ impl Entry for ChildName {
     }
 
     fn matches(&self, key: &str) -> bool {
-        // Names contain no slash, so a suffix match after a slash is enough. This avoids searching for the last slash.
+        // A name contains no slash, so it is enough to check that the path ends with a slash followed by `key`. This
+        // avoids searching for the last slash.
         self.0.strip_suffix(key).is_some_and(|parent| parent.ends_with('/'))
     }
 }
 
-/// A path in an index, such as a session's ephemerals, the containers or the TTL znodes.
+/// An entry in an index of paths. Examples are the indexes of a session's ephemerals, of the containers and of the TTL
+/// znodes.
 #[derive(Clone, Debug)]
 pub(super) struct Listed(pub(super) SharedStr);
 
@@ -406,7 +409,7 @@ impl Entry for Listed {
     }
 }
 
-/// A session and its ephemerals, of which there is at least one.
+/// A session that owns at least one ephemeral, and the paths of its ephemerals.
 #[derive(Debug)]
 pub(super) struct Owner {
     pub(super) session: SessionId,
@@ -441,8 +444,7 @@ impl Entry for Owner {
     }
 }
 
-/// The stored number of a znode's descendants. It is used if the subtree is too large for a reader to traverse and
-/// count.
+/// A stored count of a znode's descendants. A reader uses it if the subtree is too large to traverse.
 #[derive(Clone, Debug)]
 pub(super) struct Descendants {
     pub(super) subtree: SubtreeId,

@@ -1,5 +1,5 @@
-//! Fires the watches of many events together. Used for batches in which firing each event separately would take too
-//! long.
+//! Fires the watches of many events together. This is needed when a batch has so many events that firing their watches
+//! one event at a time would take too long.
 //!
 //! [`WatchTable::fire`] visits every watcher of every event. A [`Burst`] instead first records, for each watched path,
 //! a bit set of the events that concern the path. The burst then visits each watcher of these paths once, and gives the
@@ -33,8 +33,8 @@ pub fn positions(mut events: Events) -> impl Iterator<Item = usize> {
     })
 }
 
-/// Collects events that have happened but have not fired their watches yet. The watch table must not change until the
-/// burst has fired.
+/// A burst collects events so that they can fire their watches together later. The watch table must not change until
+/// the burst has fired.
 #[derive(Debug, Default)]
 pub struct Burst {
     /// The set of all events collected so far, with one bit per event.
@@ -42,7 +42,8 @@ pub struct Burst {
     touched: Vec<Touched>,
     /// Maps the slot of each touched path to the path's index in `touched`.
     by_slot: HashMap<PathSlot, usize, FixedState>,
-    /// For each event in order, the indexes in `touched` of the watched paths that the event concerns.
+    /// The indexes in `touched` of the watched paths that each event concerns. The indexes are appended in the order of
+    /// the events.
     log: Vec<usize>,
     /// The watchers whose events were [taken](Self::take) before the burst fired. Each entry holds the value of
     /// `events` and the length of `log` at that watcher's last `take` call.
@@ -65,7 +66,8 @@ struct Touched {
     above: Option<usize>,
 }
 
-/// The events that each watch mode receives. They belong to one path, or to several paths that have the same watchers.
+/// For each watch mode, the set of events that it receives. The events belong to one path, or to several paths that
+/// have the same watchers.
 #[derive(Clone, Copy, Default)]
 struct ByMode([Events; MODE_BITS as usize]);
 
@@ -204,9 +206,9 @@ impl Burst {
         is_watched
     }
 
-    /// Records `event` for each watched ancestor of `path`. The search in `table` stops at the first ancestor that is
-    /// also an ancestor of an earlier event's path. From there on, the function follows the `Touched::above` links that
-    /// were set for the earlier event, which is much faster.
+    /// Adds `event` to each watched ancestor of `path`. The function looks up the ancestors in `table` only until it
+    /// finds one that an earlier event has already reached. That event has linked the remaining ancestors through
+    /// `Touched::above`, and following these links is much faster.
     fn add_to_ancestors(&mut self, table: &WatchTable, path: &str, event: Events) {
         let (mut previous, mut known) = (None::<usize>, None);
         for slot in table.paths.above(path) {
@@ -229,8 +231,8 @@ impl Burst {
         }
     }
 
-    /// Records in `self.log` that the current event concerns the path in `slot`. Returns the index of that path in
-    /// `touched`.
+    /// Marks the path in `slot` as affected by the current event, by adding an entry to `self.log`. Returns the index
+    /// of that path in `touched`.
     fn touch(&mut self, slot: PathSlot) -> usize {
         let at = *self.by_slot.entry(slot).or_insert_with(|| {
             self.touched.push(Touched { slot, data: 0, child: 0, below: 0, above: None });
@@ -240,7 +242,7 @@ impl Burst {
         at
     }
 
-    /// Takes the events that this burst has collected for one watcher so far, without visiting other watchers. Later
+    /// Returns the events that this burst has collected so far for `watcher`, without visiting other watchers. Later
     /// calls do not return these events again.
     pub fn take(&mut self, table: &WatchTable, watcher: Watcher) -> Events {
         let Some(left) = table.left.get(watcher.0 as usize).filter(|left| left.live > 0) else { return 0 };
@@ -273,7 +275,8 @@ impl Burst {
                 |next: &&Touched| next.spent() == first.spent() && table.paths.watchers(next.slot) == watchers;
             let run;
             (run, rest) = rest.split_at(1 + rest[1..].iter().take_while(is_alike).count());
-            // Comparing the other lists of a run takes about an eighth of the time of visiting them.
+            // The paths in `run` have equal watcher lists, so only the first list is visited. The other lists were only
+            // compared, which takes about an eighth of the time of a visit.
             fired.steps += (run.len() - 1) * watchers.words().len() / 8;
             let by_mode = run.iter().fold(ByMode::default(), ByMode::with);
             if fired.collect(watchers, &by_mode, &mut self.heard) & first.spent() != 0 {

@@ -58,7 +58,7 @@ impl WatchTable {
         Some((path, counts))
     }
 
-    /// Like [`WatchTable::census`], but counts only the watches of `watcher`, and `index` is a position in that
+    /// Like [`WatchTable::census`], but counts only the watches of `watcher`. Here `index` is a position in that
     /// watcher's own list of slots. The list can contain duplicates, so several indexes may return the same path.
     pub fn census_of(&self, watcher: Watcher, index: u32) -> Option<(&str, WatchCounts)> {
         let slot = PathSlot(*self.left.get(watcher.0 as usize)?.slots.as_slice().get(index as usize)?);

@@ -1,15 +1,18 @@
 //! The watch table: which connection watches which path. It combines Apache's data and child `WatchManager`s.
 //!
 //! Each shard has one [`WatchTable`] for its connections. The table is compact because an installation may have
-//! millions of watches. Each watched path is stored once, in a *slot*. A watch takes four bytes in its path's list of
-//! watchers, and about four in its watcher's list of paths. A path's watchers are a sorted list of 32-bit words, each
-//! holding a watcher and its watch modes. Up to four words are stored inline in the path's slot.
+//! millions of watches. Each watched path is stored once, in a *slot*. Each path has a sorted list of its watchers, and
+//! each watcher has a list of its paths. A watch takes four bytes in the first list, and about four in the second. An
+//! entry in the first list is a 32-bit word that holds a watcher and its watch modes. Up to four such words are stored
+//! inline in the path's slot.
 //!
 //! **Long paths.** As in Apache, clients may set any number of watches. But a path can be as long as a request, and 300
 //! watches on 1 MB paths would hold 300 MB. The bytes of a path beyond the first [`SHORT_PATH_BYTES`] are its *long
 //! bytes*. Their total is limited per watcher ([`LONG_BYTES_MAX`]) and per table ([`ALL_LONG_BYTES_MAX`]). A path
-//! counts once for each of its watchers, because each watcher gets its own copy of an event. The table never rejects a
-//! watch on a short path. Instead, the shard limits the memory of all watches ([`WatchTable::bytes`]).
+//! counts once for each of its watchers, because each watcher gets its own copy of an event.
+//!
+//! These limits never reject a watch on a short path. The shard has a separate limit on the memory of all watches
+//! ([`WatchTable::bytes`]).
 //!
 //! Invariants:
 //! - A path has a slot if and only if it is watched.
@@ -162,8 +165,8 @@ pub struct WatchSummary {
     pub watches: usize,
 }
 
-/// Up to this many bytes of each path do not count towards `LONG_BYTES_MAX` and `ALL_LONG_BYTES_MAX`. Real paths have a
-/// few hundred bytes at most.
+/// The number of bytes at the start of each path that are exempt from `LONG_BYTES_MAX` and `ALL_LONG_BYTES_MAX`. Real
+/// paths have a few hundred bytes at most.
 pub const SHORT_PATH_BYTES: usize = 1024;
 
 /// The limit on the total size of one watcher's paths, in bytes. The first [`SHORT_PATH_BYTES`] of each path do not
@@ -199,8 +202,8 @@ pub struct WatchTable {
 /// The paths that one watcher watches.
 #[derive(Clone, Debug, Default)]
 struct Left {
-    /// The slot of every path that the watcher watches. May also contain duplicates, and stale slots that it no longer
-    /// watches.
+    /// The slot of every path that the watcher watches. The list may also contain duplicates and stale slots. A slot is
+    /// stale if the watcher no longer watches its path.
     slots: SmallVec32,
     /// The number of paths that the watcher watches now. Duplicates and stale entries in `slots` do not count.
     live: u32,
@@ -229,8 +232,8 @@ const PATH_OVERHEAD_BYTES: usize = 80;
 /// The memory that one watch uses: 4 bytes in its path's list of watchers, and 4 bytes in its watcher's list of paths.
 const WATCH_BYTES: usize = 8;
 
-/// Stale entries are removed from a watcher's list when the list is longer than twice the number of live watches plus
-/// this slack.
+/// The slack for stale entries in a watcher's list. They are removed once the list's length exceeds `2 * live +
+/// STALE_SLACK`, where `live` is the number of paths that the watcher still watches.
 const STALE_SLACK: usize = 8;
 
 impl WatchTable {
@@ -290,11 +293,13 @@ impl WatchTable {
     }
 
     /// Calls `hear` once for each watcher of `event` at `path`, and removes the triggered one-shot watches. Returns the
-    /// number of watches that it visited. A [`Burst`] needs fewer visits for many events.
+    /// number of watches visited. To fire many events, use a [`Burst`], which needs fewer visits.
     ///
-    /// As in Apache, the ancestors of `path` are searched for recursive watches only if the table has any such watches.
-    /// They are never searched for a `NodeChildrenChanged` event. The caller checks whether the watcher may read the
-    /// znode. A one-shot watch is removed even if that check fails, as in Apache's `WatchManager`.
+    /// As in Apache, this method searches the ancestors of `path` for recursive watches only if the table has at least
+    /// one recursive watch. It skips that search if `event` is `NodeChildrenChanged`.
+    ///
+    /// The caller checks whether the watcher may read the znode. A one-shot watch is removed even if that check fails,
+    /// as in Apache's `WatchManager`.
     pub fn fire(&mut self, event: EventType, path: &str, tables: Tables, mut hear: impl FnMut(Watcher)) -> usize {
         debug_assert!(
             matches!(
@@ -374,8 +379,8 @@ impl WatchTable {
 
     /// Whether a watcher has a watch of type `kind` at `path`.
     pub fn contains(&self, path: &str, kind: WatcherType, watcher: Watcher) -> bool {
-        // For a persistent watch, Apache checks only its table of data watches. The result is the same, because Apache
-        // stores such a watch in both the data table and the child table.
+        // Apache stores a persistent watch in both its table of data watches and its table of child watches. It checks
+        // only the data table for such a watch, which gives the same result as the check below.
         self.paths.find(path).is_some_and(|place| self.paths.watchers(place.slot).modes(watcher) & kind.modes() != 0)
     }
 
@@ -416,7 +421,8 @@ impl WatchTable {
         self.paths.text_bytes() + self.paths.len() * PATH_OVERHEAD_BYTES + self.len() * WATCH_BYTES
     }
 
-    /// The approximate memory of one watcher's watches, as if no other watcher shared their paths.
+    /// Estimates the memory that one watcher's watches use. Each watched path counts in full, even if other watchers
+    /// share it.
     pub fn bytes_of(&self, watcher: Watcher) -> usize {
         let left = self.left.get(watcher.0 as usize);
         left.map_or(0, |left| {

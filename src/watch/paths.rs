@@ -47,7 +47,8 @@ pub(super) struct Paths {
     text_bytes: usize,
     /// The hash table for finding a path in `entries`. The table's length is a power of two or zero.
     index: Vec<IndexEntry>,
-    /// For each path that is longer than a [`BLOCK`]: the last watched path that was found to be its prefix.
+    /// A cache that avoids comparing long paths repeatedly. For a path longer than a [`BLOCK`], it remembers which
+    /// watched path was most recently found to be a prefix of that path.
     prefixes: Prefixes,
 }
 
@@ -86,8 +87,9 @@ impl Paths {
         self.hash_prefix(&self.states(path), path)
     }
 
-    /// Returns the hash of `prefix`, which is either a path or one of its ancestors. `states` must be the
-    /// [states](Self::states) of the full path. With them, only the last block of `prefix` remains to be hashed.
+    /// Returns the hash of `prefix`, which is a full path or an ancestor of that path. `states` must be the running
+    /// hashes of the full path, from [states](Self::states). They cover the earlier blocks, so this function hashes
+    /// only the last block of `prefix`.
     fn hash_prefix(&self, states: &[u64], prefix: &str) -> u32 {
         let hash = match prefix.len().saturating_sub(1) / BLOCK {
             0 => self.hasher.hash_one(prefix),
@@ -126,10 +128,11 @@ impl Paths {
         })
     }
 
-    /// Whether the path stored in `slot` equals `ancestor`. `previous` is the slot of the watched ancestor that `above`
-    /// found last, if any. The path in `previous` starts with `ancestor`. Suppose that it is also known to start with
-    /// the stored path, and that the stored path is as long as `ancestor`. The two are then equal, and their bytes need
-    /// no comparison.
+    /// Whether the path stored in `slot` equals `ancestor`.
+    ///
+    /// `previous` is the slot of the last watched ancestor that `above` found, if any. The path in `previous` always
+    /// starts with `ancestor`. If it is also known to start with the stored path, equal lengths prove that the stored
+    /// path equals `ancestor`. This saves comparing their bytes.
     #[inline]
     fn is_ancestor(&self, slot: PathSlot, ancestor: &str, previous: Option<PathSlot>) -> bool {
         let stored = self.path(slot);
@@ -150,7 +153,7 @@ impl Paths {
         self.probe(hash, |slot| self.path(slot) == path)
     }
 
-    /// The first index entry with this hash whose slot `is_match` accepts.
+    /// Returns the first index entry that has this hash and for which `is_match(slot)` is true.
     #[inline]
     fn probe(&self, hash: u32, is_match: impl Fn(PathSlot) -> bool) -> Option<IndexEntry> {
         let mask = self.index.len() - 1;
@@ -269,7 +272,8 @@ impl Paths {
             assert!(self.index[at].slot != NO_SLOT, "the slot of a watched path is not in the index");
             at = (at + 1) & mask;
         }
-        // Backward-shift deletion: move a later entry into the gap if its hash selects a position at or before the gap.
+        // Backward-shift deletion: the removed entry leaves a gap at `at`. Move a later entry into the gap if that
+        // entry's home position, which its hash selects, is at or before the gap.
         let mut behind = at;
         loop {
             behind = (behind + 1) & mask;
@@ -312,7 +316,7 @@ mod tests {
     use super::*;
 
     /// Adds and removes long paths under `/aaa...` and `/bbb...` at random. A freed slot is thus reused for a different
-    /// path of the same length, which `above` must not mistake for the slot's previous path.
+    /// path of the same length. The `above` method must not mistake this new path for the slot's previous path.
     #[test]
     fn long_ancestors_are_found_while_watches_come_and_go() {
         let levels =
@@ -334,8 +338,8 @@ mod tests {
         }
     }
 
-    /// Simulates hash collisions. `above` calls `is_ancestor` only for a slot whose hash matches, so passing a slot
-    /// that holds a different path has the same effect as a collision.
+    /// Simulates hash collisions. The method `above` calls `is_ancestor` only for a slot whose hash matches. This test
+    /// calls `is_ancestor` directly with the slot of a different path, as `above` would after a collision.
     #[test]
     fn a_path_with_the_same_hash_is_no_ancestor() {
         let [short, middle, long, foreign] = ["/a".repeat(200), "/a".repeat(300), "/a".repeat(400), "/b".repeat(200)];

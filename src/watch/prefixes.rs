@@ -15,7 +15,8 @@ use foldhash::fast::FixedState;
 
 use super::slot::PathSlot;
 
-/// For each long path in a watch table, remembers the last watched path that was found to be its prefix.
+/// A cache with one entry for each long path in a watch table. The entry names the watched path that was most recently
+/// found to be a prefix of the long path.
 #[derive(Clone, Debug)]
 pub(super) struct Prefixes {
     by_slot: HashMap<PathSlot, LongPath, FixedState>,

@@ -80,8 +80,9 @@ impl SmallVec32 {
             }
             Self::Many(values) => {
                 values.retain(|value| keep(*value));
-                // Return to inline storage only at half its capacity. Otherwise a list whose length stays near `FEW`
-                // would keep moving between the heap and inline storage.
+                // Move back to inline storage only when the list has shrunk to half of the inline capacity, `FEW`.
+                // Without this margin, a list whose length stays near `FEW` would keep moving between the heap and
+                // inline storage.
                 if values.len() <= FEW / 2 {
                     let mut few = [FREE; FEW];
                     few[..values.len()].copy_from_slice(values);

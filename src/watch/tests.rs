@@ -194,7 +194,7 @@ fn a_watcher_whose_list_has_a_duplicate_slot_can_be_dropped() {
     table.add("/a", WatchKind::Data, A);
     table.add("/b", WatchKind::Data, A);
     assert_eq!(heard(&mut table, EventType::NodeDeleted, "/a"), [A]);
-    // /c reuses the slot of /a, which is still in A's list.
+    // The watch on /a has fired, but A's list still contains the slot of /a. /c now reuses that slot.
     table.add("/c", WatchKind::Data, A);
     table.drop_watcher(A);
     assert!(table.is_empty() && table.left.is_empty() && table.paths.is_empty());
@@ -356,8 +356,8 @@ fn a_watch_is_small() {
 
 #[test]
 fn a_watcher_can_be_dropped_after_all_watches_have_fired() {
-    // Regression test: when its last watch fires, the table frees all path slots. The watcher's list of paths still
-    // refers to those slots.
+    // Regression test. The table frees all its path slots when the last watch in the table fires. The watcher's list of
+    // paths then still refers to the freed slots.
     let mut table = WatchTable::new(7);
     for path in ["/a", "/b", "/c"] {
         table.add(path, WatchKind::Data, Watcher(3));
@@ -448,7 +448,8 @@ fn a_shared_path_counts_once_for_the_table_and_for_each_watcher() {
     assert_eq!((table.bytes(), table.bytes_of(A), table.bytes_of(B)), (root + 1, 0, root));
 }
 
-/// The random cases cover bursts of every length, and watchers that take their events before the burst is fired.
+/// The test generates random bursts of every length. In some cases, a watcher takes its events before the burst is
+/// fired.
 #[test]
 fn a_burst_agrees_with_single_events() {
     let mut seed = 0x9E37_79B9_7F4A_7C15_u64;

@@ -28,7 +28,8 @@ impl Watchers {
         self.0.as_slice().is_empty()
     }
 
-    /// The modes of the watchers, if there are watchers and all have the same modes.
+    /// If all watchers in this set have the same watch modes, returns those modes. Returns `None` if the modes differ
+    /// or the set is empty.
     pub(super) fn common_modes(&self) -> Option<Modes> {
         let (any, every) = self.words().fold((0, ALL), |(any, every), word| (any | word, every & word));
         (any & ALL == every).then_some(every)

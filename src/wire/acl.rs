@@ -1,8 +1,8 @@
 //! Access control lists, stored in their wire encoding.
 //!
-//! Nearly all znodes share a handful of lists, and a list passes unchanged from the request into the log. Keeping it
-//! encoded lets the server compare, intern and copy it without decoding or allocating. Only checks that need the
-//! entries iterate over it.
+//! Nearly all znodes share a handful of lists, and a list passes unchanged from the request into the log. Because a
+//! list stays encoded, the server can compare, intern and copy it without decoding or allocating. The server iterates
+//! over a list only when a check needs its entries.
 
 use std::borrow::Cow;
 use std::fmt;

@@ -54,8 +54,8 @@ impl<'a> ConnectRequest<'a> {
     }
 }
 
-/// The handshake response. A timeout of 0 with no session is a rejection: the session has ended or the password is
-/// wrong.
+/// The handshake response. The server rejects a session by responding with a timeout of 0 and no session id. It does so
+/// if the session has ended or the password is wrong.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConnectResponse {
     /// The version of the client protocol. All existing releases send 0.

@@ -22,7 +22,8 @@ pub enum CreateMode {
 }
 
 impl CreateMode {
-    /// Decodes a request's flags (`CreateMode.fromFlag`). Only the TTL modes use `ttl_ms`, which is not validated.
+    /// Decodes a request's flags, like Apache's `CreateMode.fromFlag`. `ttl_ms` is used only for the TTL modes. This
+    /// function does not validate it.
     pub const fn from_flags(flags: i32, ttl_ms: i64) -> Option<Self> {
         Some(match flags {
             0 => Self::Persistent,

@@ -1,8 +1,8 @@
 //! The wire format of the election port: handshake, frames and notifications.
 //!
-//! The server that opens the connection (the dialer) sends a [`Hello`], then both sides send frames. The receiver
+//! The server that opens the connection (the dialer) sends a [`Hello`], then both sides send frames. The other server
 //! compares the dialer's id with its own to decide whether the connection stays open (`server::peers`). All input is
-//! untrusted: decoding never panics, and checks lengths before it allocates.
+//! untrusted, so the decoder never panics, and it checks each length before it allocates.
 //!
 //! Decoding is exactly as lenient as Apache's, because peers may run older versions during an upgrade. It accepts a
 //! bare server id as the handshake (3.4), notifications of 28 and 40 bytes, and trailing bytes.
@@ -129,7 +129,8 @@ impl Hello {
         Ok(Some((Self { form, server: ServerId(server), addresses }, bytes.len() - reader.rest().len())))
     }
 
-    /// Appends the handshake to `out`. V1 includes only the first address, and a bare id includes none.
+    /// Appends the handshake to `out`. The form `V1` includes only the first address, and the form `BareId` includes no
+    /// address.
     ///
     /// # Panics
     /// If there is no address, or the addresses are too long for a handshake. The configuration parser rules out both.
@@ -164,7 +165,8 @@ fn host_and_port(word: &str) -> Option<(&str, u16)> {
     Some((host, port.parse().ok()?)).filter(|(host, _)| !host.is_empty())
 }
 
-/// The payload of the first frame in `bytes` and the length of the whole frame, or `None` if it is not complete.
+/// Returns the payload of the first frame in `bytes`, and the length of that whole frame. Returns `None` if the frame
+/// is incomplete.
 ///
 /// # Errors
 /// If the length is invalid. The caller must then close the connection.

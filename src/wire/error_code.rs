@@ -32,7 +32,7 @@ codes! {
     RUNTIME_INCONSISTENCY = -2, "RUNTIMEINCONSISTENCY";
     /// Apache's code for inconsistent data. This server never sends it.
     DATA_INCONSISTENCY = -3, "DATAINCONSISTENCY";
-    /// The connection was lost; never sent, used by clients.
+    /// The connection was lost. Only clients use this code: the server never sends it.
     CONNECTION_LOSS = -4, "CONNECTIONLOSS";
     /// The request could not be decoded.
     MARSHALLING_ERROR = -5, "MARSHALLINGERROR";
@@ -44,7 +44,7 @@ codes! {
     BAD_ARGUMENTS = -8, "BADARGUMENTS";
     /// The session is unknown.
     UNKNOWN_SESSION = -12, "UNKNOWNSESSION";
-    /// No quorum of the new configuration is connected.
+    /// Too few members of the new configuration are connected to form a quorum.
     NEW_CONFIG_NO_QUORUM = -13, "NEWCONFIGNOQUORUM";
     /// Another reconfiguration is in progress.
     RECONFIG_IN_PROGRESS = -14, "RECONFIGINPROGRESS";
@@ -62,7 +62,7 @@ codes! {
     NOT_EMPTY = -111, "NOTEMPTY";
     /// The session has expired.
     SESSION_EXPIRED = -112, "SESSIONEXPIRED";
-    /// An invalid callback; never sent, used by clients.
+    /// A callback is invalid. Only client libraries use this code, and the server never sends it.
     INVALID_CALLBACK = -113, "INVALIDCALLBACK";
     /// The access control list is empty or names an unknown scheme or a malformed id.
     INVALID_ACL = -114, "INVALIDACL";

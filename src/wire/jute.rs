@@ -138,7 +138,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Appends jute to a byte vector.
+/// Appends values to a byte vector in jute, ZooKeeper's serialization format.
 pub trait Put {
     /// A byte.
     fn put_u8(&mut self, value: u8);

@@ -160,7 +160,8 @@ impl QuorumPacket {
 /// The data of FOLLOWERINFO and OBSERVERINFO (Apache's `LearnerInfo`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LearnerInfo {
-    /// The learner's `myid`, or `None` if omitted. Apache then assigns a negative id.
+    /// The learner's `myid`, or `None` if the packet omits it. An Apache leader assigns a negative id to a learner that
+    /// sends none.
     pub server: Option<ServerId>,
     /// The learner's protocol version, or 1 if omitted.
     pub protocol: i32,
@@ -322,9 +323,10 @@ pub fn moved_to_bytes(sessions: &[SessionId]) -> Bytes {
     out.into()
 }
 
-/// Builds the leader's refusal of a REVALIDATE for a live session that the requesting learner may not serve. The
-/// refusal is sent in a PING, as two entries in the list for [`moved_to_bytes`]: the session's id, then
-/// [`SessionId::NONE`]. Learners of earlier releases do not know this form, and treat the session as moved.
+/// Builds the leader's refusal of a REVALIDATE. The leader refuses if the session is live, but the requesting learner
+/// is not allowed to serve it. The refusal is sent in a PING, as two entries in the list for [`moved_to_bytes`]: the
+/// session's id, then [`SessionId::NONE`]. Learners of earlier releases do not recognize this pair, and treat the
+/// session as moved.
 pub const fn withheld(session: SessionId) -> [SessionId; 2] {
     [session, SessionId::NONE]
 }
@@ -344,8 +346,8 @@ pub fn revalidate_to_bytes(session: SessionId, timeout_ms: i32) -> Bytes {
     touches_to_bytes(&[(session, timeout_ms)])
 }
 
-/// Like `revalidate_to_bytes`, plus the client's password for a leader that checks it. Other leaders ignore the extra
-/// bytes.
+/// Encodes the same data as `revalidate_to_bytes`, and appends the client's password so that the leader can check it. A
+/// leader that does not check passwords ignores the extra bytes.
 pub fn revalidate_with_password(session: SessionId, timeout_ms: i32, password: &Password) -> Bytes {
     [&revalidate_to_bytes(session, timeout_ms)[..], password].concat().into()
 }
@@ -412,8 +414,8 @@ impl PacketReader {
         self.unread.len()
     }
 
-    /// Takes all bytes after the last packet, for the snapshot reader. The caller must push back any bytes that follow
-    /// the snapshot.
+    /// Takes all buffered bytes after the last packet, so that the caller can read a snapshot from them. If the
+    /// snapshot ends before these bytes do, the caller must return the remainder with `push`.
     pub fn take_rest(&mut self) -> Bytes {
         self.needed = HEAD + 4;
         self.unread.split().freeze()
@@ -539,8 +541,8 @@ impl Skim {
 #[derive(Debug)]
 struct Oversized {
     head: QuorumPacket,
-    /// The progress of skipping the identities. The offset `skim.next` is relative to the start of
-    /// `PacketReader::unread`, which no longer holds the packet's header and data.
+    /// How far the reader has got in skipping the identities. The offset `skim.next` counts from the start of
+    /// `PacketReader::unread`. The packet's header and data have already been removed from that buffer.
     skim: Skim,
 }
 

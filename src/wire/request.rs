@@ -1,4 +1,4 @@
-//! The bodies of requests, borrowed from their frame.
+//! Decoded request bodies. Each borrows its data from the frame that carried the request.
 //!
 //! A null path is an error. A null buffer stays null, because a znode's data may be null.
 

@@ -3,9 +3,11 @@
 //!
 //! The key is replicated state but belongs to no znode, so no client can read it. It is encoded in places that Apache
 //! servers and earlier releases ignore:
-//! - after the digest of a transaction that changes no znode: a `createSession`, or an error with a dedicated code;
+//! - after the digest of a transaction that changes no znode (a `createSession`, or an error transaction with a
+//!   dedicated error code);
 //! - in a snapshot, in an access control list that no znode uses;
-//! - at the end of the handshake packets between a learner and its leader, which only say whether a key is in use.
+//! - at the end of the handshake packets between a learner and its leader. These packets do not carry the key itself.
+//!   They only say whether a key is in use.
 
 use std::fmt;
 
@@ -60,7 +62,7 @@ pub enum KeyChange {
     Withdraw,
 }
 
-/// The code of an error transaction that activates a key.
+/// The error code that marks an error transaction as an activation of the session password key.
 pub const KEY_IN_USE: ErrorCode = ErrorCode(-9001);
 /// The error code that marks an error transaction as a withdrawal of the session password key.
 pub const KEY_WITHDRAWN: ErrorCode = ErrorCode(-9002);
@@ -129,11 +131,11 @@ impl SessionKey {
 }
 
 impl KeyChange {
-    /// The key change in a transaction record. Returns `None` for nearly all records.
+    /// Returns the key change that a transaction record contains, if any. Nearly all records contain none.
     ///
-    /// An Apache leader drops the trailing bytes of an error transaction that it sends to a learner. These bytes hold
-    /// the key. A withdrawal of the key still takes effect on that learner, because the error code alone identifies a
-    /// withdrawal.
+    /// In an error transaction, the key is in the trailing bytes. An Apache leader drops these bytes when it sends the
+    /// transaction to a learner. That learner still recognizes a withdrawal of the key, because the error code alone
+    /// identifies it.
     pub fn of_record(record: &[u8]) -> Option<Self> {
         let number = |at: usize| Some(i32::from_be_bytes(*record.get(at..)?.first_chunk()?));
         let carried = || record.get(OFFSET..).and_then(SessionKey::from_bytes).map(Self::Set);
@@ -166,7 +168,8 @@ pub enum KeyUse {
 const ABLE: &[u8] = b"key1";
 
 impl KeyUse {
-    /// Appends the status to the data of FOLLOWERINFO, OBSERVERINFO or LEADERINFO, after all other fields.
+    /// Appends this `KeyUse` to the data of FOLLOWERINFO, OBSERVERINFO or LEADERINFO, after all other fields. Appends
+    /// nothing for `Unable`.
     pub fn add_to(self, kind: PacketType, info: Bytes) -> Bytes {
         if self == Self::Unable {
             return info;
@@ -178,8 +181,8 @@ impl KeyUse {
         out.into()
     }
 
-    /// Reads from a FOLLOWERINFO, OBSERVERINFO or LEADERINFO packet whether the sender supports and uses a session
-    /// password key.
+    /// Returns whether the sender of `packet` supports and uses a session password key. The packet is a FOLLOWERINFO,
+    /// OBSERVERINFO or LEADERINFO.
     pub fn read(packet: &QuorumPacket) -> Self {
         let data = packet.data.as_deref().unwrap_or_default();
         match data.get(info_len(packet.kind)..).and_then(|rest| rest.strip_prefix(ABLE)) {
@@ -239,7 +242,8 @@ mod tests {
         assert_eq!(KeyChange::of_record(&withdrawn), Some(KeyChange::Withdraw));
         let refused = record(OpCode::ERROR, Txn::Error { err: ErrorCode::NO_NODE }, None);
         assert_eq!(KeyChange::of_record(&refused), None);
-        // Client data that looks like a key is not read as one: only transactions without client data can carry a key.
+        // Client data must not be mistaken for a key, even if it looks like one. So only transactions without client
+        // data can carry a key.
         let mut data = record(OpCode::SET_DATA, Txn::Error { err: KEY_WITHDRAWN }, None);
         KEY.append_to(&mut data, 0);
         assert_eq!(KeyChange::of_record(&data), None);

@@ -33,9 +33,8 @@ pub struct HistoryOptions {
 
 impl Default for HistoryOptions {
     fn default() -> Self {
-        // The byte limit should nearly always be reached before the count limit. The count limit is therefore high,
-        // since a busy server writes 100,000 small records per second. Each record costs 40 bytes of memory in addition
-        // to its data.
+        // The count limit is high so that the byte limit is nearly always reached first. A busy server writes 100,000
+        // small records per second. Each record costs 40 bytes of memory in addition to its data.
         Self { bytes_max: 64 << 20, count_max: 500_000, count_min: 500, piece_bytes: 4 << 20 }
     }
 }
@@ -93,7 +92,8 @@ impl History {
         }
     }
 
-    /// Advances `last_processed` to the start of `epoch` when its leader is established, as Apache does.
+    /// Call this once the leader of `epoch` is established. It advances `last_processed` to the start of that epoch, as
+    /// Apache does.
     pub fn epoch_started(&mut self, epoch: Epoch) {
         self.last_processed = self.last_processed.max(Zxid::new(epoch, 0));
     }

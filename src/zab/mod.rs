@@ -112,7 +112,7 @@ fn next_action<T>(actions: &mut VecDeque<T>) -> Option<T> {
     action
 }
 
-/// How a leader treats servers that are in no configuration. They never vote.
+/// How a leader treats strangers, which are servers that are in no configuration. A stranger never votes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Strangers {
     /// The leader rejects strangers.
@@ -142,12 +142,12 @@ pub struct Options {
     pub last_seen: Option<Arc<Membership>>,
     /// `reconfigEnabled`. If false, the server never adopts another configuration (ZOOKEEPER-3829).
     pub reconfig_enabled: bool,
-    /// `leader.maxTimeToWaitForEpoch`, in milliseconds. After this time, a leader that still has no quorum steps down
-    /// as soon as it sees one of its voters in a new election. With `None` it waits until initLimit ends.
+    /// `leader.maxTimeToWaitForEpoch`, in milliseconds. A leader that still has no quorum after this time steps down as
+    /// soon as one of its voters starts a new election. If the value is `None`, the leader waits until initLimit ends.
     pub max_time_to_wait_for_epoch_ms: Option<u64>,
-    /// How long an elected leader waits for a quorum to report their accepted epochs, in milliseconds, capped at
-    /// initLimit. The servers that voted for it normally connect at once. If they do not, their votes were stale and
-    /// they may have another leader by now.
+    /// How long an elected leader waits for a quorum of servers to report their accepted epochs, in milliseconds. The
+    /// wait never exceeds initLimit. The servers that voted for this leader normally connect at once. If they do not
+    /// connect, their votes were stale, and they may have another leader by now.
     pub epoch_patience_ms: u64,
     /// For a leader: how to treat servers that are in no configuration.
     pub strangers: Strangers,
@@ -158,9 +158,9 @@ pub struct Options {
     /// a snapshot. A learner that hides its history does not count towards the quorum that establishes an epoch. The
     /// leader must therefore have a quorum without it.
     pub want_snapshot: bool,
-    /// For a leader: the maximum size of a record in a DIFF, in bytes. If a learner needs a larger record, the leader
-    /// sends a snapshot instead, because Apache's learners reject such records. Only earlier releases of this server
-    /// wrote them.
+    /// For a leader: the maximum size of a record in a DIFF, in bytes. Apache's learners reject larger records. So if a
+    /// DIFF would contain one, the leader sends a snapshot instead. Only earlier releases of this server wrote such
+    /// large records.
     pub record_bytes_max: usize,
     /// For a learner: the leader's epoch as reported by a quorum of other members, or 0 if no quorum reported it.
     /// Without such a report, the learner accepts only an epoch within [`Epoch::LEAP_MAX`] of its own accepted epoch.
@@ -235,10 +235,14 @@ impl Options {
         self.configurations().any(|configuration| configuration.is_participant(server))
     }
 
-    /// Whether `server` counts towards the quorums that establish a term. An observer counts if the proposed
-    /// configuration makes it a voter, because the leader needs a quorum of that configuration too
-    /// (`SyncedLearnerTracker.addAck`). This is safe, because an observer's promises and history are as durable as a
-    /// follower's. A voter of the committed configuration that joins as an observer does not count.
+    /// Whether `server` counts towards the quorums that establish a term. A voter that joins as a follower always
+    /// counts. For a server that joins as an observer, there are two special cases.
+    ///
+    /// If only the proposed configuration makes it a voter, it counts, because the leader needs a quorum of that
+    /// configuration too (`SyncedLearnerTracker.addAck`). This is safe, because an observer's promises and history are
+    /// as durable as a follower's.
+    ///
+    /// If it is a voter in the committed configuration, it does not count.
     fn decides_term(&self, server: ServerId, is_observer: bool) -> bool {
         self.is_participant(server) && !(is_observer && self.membership.is_participant(server))
     }
@@ -263,8 +267,8 @@ impl Options {
     }
 
     /// Returns `epoch` or the epoch of the newest configuration, whichever is greater. A configuration's version is a
-    /// zxid, so it contains an epoch. The leader must choose an epoch above the result. Otherwise its reconfigurations
-    /// could get lower versions than the current configuration, and members would ignore them.
+    /// zxid, so it contains an epoch. The leader must choose an epoch higher than the returned one. If it did not, its
+    /// reconfigurations could get lower versions than the current configuration, and members would ignore them.
     ///
     /// The configuration's epoch can be the greater one if the data was wiped or restored but the configuration files
     /// were kept. A version that is more than [`Epoch::LEAP_MAX`] epochs ahead is not from this ensemble, and is

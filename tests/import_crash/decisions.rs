@@ -1,4 +1,4 @@
-//! Lost, stale and damaged folders: the server must never use older data silently.
+//! Tests with lost, stale and damaged data folders. The server must never silently fall back to older data.
 
 use std::fs;
 use std::io::Read;
@@ -11,7 +11,8 @@ use zoo_server::tree;
 
 use crate::site::{Apache, Site};
 
-/// Eight transactions. `change` receives the log and the position of the record with zxid 6.
+/// Creates Apache's files for eight transactions, and lets `change` damage the log. `change` receives the log's bytes
+/// and the byte range of the record with zxid 6.
 fn damaged(change: impl FnOnce(&mut Vec<u8>, Range<usize>)) -> Apache {
     let [start, end] = [5, 6].map(|last| Apache::through(last).files["log.2"].len());
     let mut apache = Apache::through(8);
@@ -156,7 +157,8 @@ fn a_member_without_data_keeps_its_accepted_epoch() {
 fn a_member_stops_before_a_missing_or_corrupted_record() {
     for apache in [damaged(|log, record| _ = log.drain(record)), flipped_bit()] {
         let state = Site::member("data").put(&apache.with_epochs(2, 2)).start();
-        // The remaining records are of epoch 0, so the member no longer claims to have the history of epoch 2.
+        // The member keeps only the records before the damage, and they belong to epoch 0. So its current epoch drops
+        // from 2 to 0.
         assert_eq!(state, Apache::through(5).state.with_epochs(2, 0, true));
     }
 }

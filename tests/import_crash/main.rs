@@ -1,4 +1,5 @@
-//! Cuts the power after every disk operation of an import or export. The next start must have the whole state.
+//! Simulates a power failure after every disk operation of an import or export. After each failure, the server must
+//! start with the complete state.
 
 mod decisions;
 mod site;
@@ -16,7 +17,7 @@ use zoo_server::storage::{StorageError, recovery};
 
 fn figure(name: &str, cuts: usize) {
     assert!(cuts > 10, "{name}: only {cuts} power cuts");
-    // Unlike `println!`, this is not captured by the test harness.
+    // Write directly to stdout, because the test harness would capture the output of `println!`.
     let line =
         format!("\nFIGURE import_crash, {name}: {cuts} power cuts, 0 folders that do not start with the whole state\n");
     io::stdout().write_all(line.as_bytes()).expect("written");

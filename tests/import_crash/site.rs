@@ -1,4 +1,4 @@
-//! Data folders for the tests, and the real binary running on them.
+//! Helpers that create data folders for the tests and run the real binary on them.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -80,7 +80,8 @@ impl Target for Output {
 }
 
 impl Apache {
-    /// `snapshot.2`, and `log.2` with the transactions up to `last`. Shorter histories are prefixes of longer ones.
+    /// Creates Apache's files `snapshot.2` and `log.2`. The log holds the transactions up to `last`. A smaller `last`
+    /// gives a prefix of the same history.
     pub(crate) fn through(last: u32) -> Self {
         Self::written_at(last, 1_795_358_808_123)
     }
@@ -194,7 +195,8 @@ impl Site {
         }
     }
 
-    /// Uses new ports each time, because the kernel may release those of a killed server late.
+    /// Writes `zoo.cfg`. Each call picks new ports, because the kernel may be slow to release the ports of a killed
+    /// server.
     fn write_config(&self) {
         static PORT: AtomicU32 = AtomicU32::new(9000);
         // A loopback address per process keeps concurrent test runs apart.
@@ -216,7 +218,8 @@ impl Site {
         command
     }
 
-    /// Runs a command to its end, or `run` until the server has started. Returns the exit code and message of a failure.
+    /// Runs a command until it exits. The command `run` is instead killed once the server has started. If the command
+    /// fails, returns its exit code and message.
     pub(crate) fn outcome(&self, words: &str) -> Result<(), (Option<i32>, String)> {
         let mut child = self.command(words).spawn().expect("started");
         let has_banner =
@@ -252,7 +255,8 @@ impl Site {
         let options = ring::Options { snapshot_folder: Some(self.path("data/zoo-1")), ..ring::Options::default() };
         let folder = self.path(self.log_dir).join("zoo-1");
         let state = State::of(&mut Ring::open(&folder, &options).expect("opened"));
-        // Remove the lock files: a child that another test has just forked may have inherited our locks.
+        // Remove the lock files, so that the folders can be locked again. Another test may have just forked a child
+        // process, which then holds the locks that it inherited from this process.
         for folder in [folder, self.path("data/zoo-1")] {
             let _ = fs::remove_file(folder.join(ring::LOCK_FILE));
         }

@@ -1,9 +1,10 @@
 //! Stops the real binary at every system call of its main thread, and records the folders that a power cut could leave.
 //!
-//! A power cut may keep or lose the changes made to a file or folder since its last `fsync`. One image is recorded for
-//! every combination of kept and lost changes. The storage layer's files in `zoo-1` always keep their changes, because
-//! that layer syncs through io_uring, which ptrace cannot see. The test on the simulated disk covers their lost and
-//! torn writes.
+//! A power cut may keep or lose the changes made to a file or folder since its last `fsync`. One image (a copy of the
+//! folders) is recorded for every combination of kept and lost changes.
+//!
+//! The images always keep the changes to the storage layer's files in `zoo-1`, because that layer syncs through
+//! io_uring, which ptrace cannot see. The test on the simulated disk covers lost and torn writes to those files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -96,7 +97,8 @@ fn system_call(pid: i32) -> (libc::c_long, u64) {
     (words[0].parse().expect("a number"), u64::from_str_radix(&words[1][2..], 16).expect("a number"))
 }
 
-/// Runs the command until it exits or binds a port. Returns all distinct images of its working directory.
+/// Runs the command until it exits or binds a port. Returns each distinct state (image) in which a power cut during
+/// that run could leave the command's working directory.
 pub(crate) fn power_cuts(mut command: Command) -> BTreeSet<Image> {
     const READ_ONLY: [libc::c_long; 6] =
         [libc::SYS_read, libc::SYS_pread64, libc::SYS_statx, libc::SYS_getdents64, libc::SYS_close, libc::SYS_fcntl];

@@ -1,6 +1,6 @@
-//! Models which peers a server can reach. A server can open a connection only to a peer whose address it knows. In runs
-//! with real configuration files ([`crate::folder`]), the production [`PeerView`] holds these addresses. A server can
-//! send votes to any other peer only over a connection that already exists.
+//! Models which peers a server can reach. A server can open a connection only to a peer whose address it knows. If it
+//! does not know the address, it can send votes to that peer only over an existing connection. In runs with real
+//! configuration files ([`crate::folder`]), the production [`PeerView`] holds the known addresses.
 
 use std::sync::Arc;
 
@@ -37,7 +37,8 @@ impl Addresses {
 }
 
 impl World {
-    /// Whether a server can open a connection to another. Checks that it knows the address of every voter.
+    /// Returns whether `server` knows the address of `other`, and so can connect to it. The run fails if `other` is a
+    /// voter and its address is unknown.
     pub fn knows_address(&mut self, server: usize, other: ServerId) -> bool {
         let Some(addresses) = self.process(server).and_then(|process| process.addresses.as_ref()) else { return true };
         let is_known = addresses.view.member(other).is_some();

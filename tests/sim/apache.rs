@@ -1,11 +1,12 @@
-//! Models two ways in which Apache's servers differ from ours. They refuse long records, and their leaders may send a
-//! configuration with NEWLEADER that ours never would.
+//! Models two ways in which Apache's servers differ from ours. First, Apache's servers refuse long records. Second, an
+//! Apache leader's NEWLEADER may carry a configuration that our leader would never send.
 //!
-//! Our leader chooses an epoch above that of its configuration's version, and never sends an uncommitted configuration
-//! with NEWLEADER. Apache's leader guarantees neither. So in each run, a member with the real replica and log core also
-//! joins a scripted Apache leader. That leader's data may have been wiped while its configuration files were kept. The
-//! member must activate the configuration in NEWLEADER, unless it is an uncommitted proposal of the leader's current
-//! term.
+//! A configuration's version is a zxid, and our leader always chooses an epoch above that zxid's epoch. It also never
+//! sends an uncommitted configuration with NEWLEADER. Apache's leader guarantees neither.
+//!
+//! So in each run, a member with the real replica and log core also joins a scripted Apache leader. That leader's data
+//! may have been wiped while its configuration files were kept. The member must activate the configuration in
+//! NEWLEADER, unless that configuration is an uncommitted proposal of the leader's current term.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -36,17 +37,18 @@ use crate::random::Random;
 use crate::server::{SESSION_RESERVE_BYTES, record};
 use crate::world::World;
 
-/// The simulated servers' `jute.maxbuffer`. It is 1 MiB by default.
+/// The value of `jute.maxbuffer` in the simulation. A real server's default is 1 MiB.
 const JUTE_MAXBUFFER: usize = 8 << 10;
 
-/// The longest record that Apache's decoder accepts: `jute.maxbuffer` plus its extra size, which is the same again.
+/// The longest record that Apache's decoder accepts: `jute.maxbuffer` plus an extra allowance of the same size.
 pub const RECORD_LEN_MAX: usize = 2 * JUTE_MAXBUFFER;
 
 const LEADER: ServerId = ServerId(1);
-/// The index of the real member.
+/// The server index of the member that runs the real replica and joins the scripted leader.
 const MEMBER: usize = 2;
 
-/// Checks that an Apache follower would accept this record. Otherwise it would ask for the record again forever.
+/// Checks that this record is short enough for an Apache follower. Such a follower rejects a record that is too long,
+/// and then asks for it again forever.
 pub fn check_record(server: usize, zxid: Zxid, bytes: &[u8]) -> Result<(), String> {
     match bytes.len() {
         ..=RECORD_LEN_MAX => Ok(()),
@@ -155,7 +157,8 @@ impl Member {
     }
 }
 
-/// Lets a member join an Apache leader that has proposed a fourth voter, in this term or in another one.
+/// Makes a member join an Apache leader whose newest configuration adds a fourth voter. That configuration was proposed
+/// either in the leader's current term or in another term.
 pub fn join_leader(world: &World) -> Result<(), String> {
     let mut random = Random::new(world.plan.seed ^ 0xa9ac4e);
     let old = membership(3, old_version(&mut random));
@@ -163,7 +166,8 @@ pub fn join_leader(world: &World) -> Result<(), String> {
     let is_of_this_term = start.0 > old.version && random.one_in(2);
     let version = match Zxid(old.version + 1 + random.below(9) as i64) {
         _ if is_of_this_term => Zxid(start.0 + 1),
-        // Skip the leader's new epoch: a version in it would be the zxid of a transaction not yet proposed.
+        // This configuration is from another term, so its version must not lie in the leader's new epoch. Such a
+        // version would be the zxid of a transaction that the leader has not proposed yet.
         version if version.epoch() == start.epoch() => Zxid::new(Epoch(start.epoch().0 + 1), 1),
         version => version,
     };

@@ -82,8 +82,9 @@ pub struct Client {
     pub timeout_ms: i32,
     asked_ms: i32,
     last_zxid: Zxid,
-    /// The newest zxid in any reply header, unchanged. The client sends it when it reconnects. (`last_zxid` differs at
-    /// the start of an epoch, where it names the last transaction before that epoch.)
+    /// The newest zxid in any reply header, exactly as the server sent it. The client sends it when it reconnects. It
+    /// differs from `last_zxid` at the start of an epoch, when `last_zxid` still names the last transaction before that
+    /// epoch.
     newest_said: Zxid,
     next_xid: i32,
     pending: VecDeque<Pending>,
@@ -91,8 +92,8 @@ pub struct Client {
     calls: BTreeMap<i32, Vec<Call>>,
     /// The lowest zxid that a read may show.
     floor: Zxid,
-    /// When the last answered `sync` on this connection was sent. Later reads must show a state at least as new as the
-    /// state at that time.
+    /// The time at which the client sent its most recently answered `sync` on this connection. Later reads must not
+    /// show a state that is older than the state at that time.
     synced_since: Option<u64>,
     data_watches: BTreeMap<String, Zxid>,
     child_watches: BTreeMap<String, Zxid>,
@@ -116,7 +117,7 @@ pub struct Client {
     pub is_retired: bool,
     /// The client is waiting for the response to its closeSession.
     is_closing: bool,
-    /// The client has received that response, and expects nothing more on this connection.
+    /// The client has received the response to its closeSession, and expects nothing more on this connection.
     is_over: bool,
 }
 
@@ -137,7 +138,7 @@ pub struct Sight<'a> {
     pub history: &'a mut Vec<Call>,
     pub pipelined: usize,
     pub is_alone: bool,
-    /// The number of servers that can become members, if clients reconfigure.
+    /// The number of servers that can become members. `None` if clients do not reconfigure the ensemble in this run.
     pub reconfigures: Option<u64>,
     /// Whether reconfigurations may also replace the whole member list.
     pub replaces_members: bool,
@@ -218,7 +219,7 @@ impl Client {
         if !self.is_steady && !self.is_retired {
             match sight.random.below(400) {
                 0 => return vec![Wish::HangUp],
-                // Sometimes long enough for the session to expire.
+                // The client goes idle, sometimes for so long that its session expires.
                 1 => {
                     self.idle_until = now + sight.random.below(2 * self.timeout());
                     return Vec::new();
@@ -415,7 +416,8 @@ impl Client {
         }
     }
 
-    /// One server joins, changes its role, or leaves.
+    /// Builds a `reconfig` request that adds a server, changes its role, or removes it. If `sight.replaces_members` is
+    /// set, the request may replace the whole member list.
     fn reconfigure(&mut self, sight: &mut Sight<'_>) -> Vec<u8> {
         let servers = sight.reconfigures.expect("reconfiguration is enabled");
         if sight.replaces_members && sight.random.one_in(2) {
@@ -615,8 +617,8 @@ impl Client {
         Ok(())
     }
 
-    /// Checks a response that shows `zxid`. The zxid must not go backwards, and watch events up to it must have
-    /// arrived.
+    /// Checks a response that carries `zxid`. The zxid must not be lower than in an earlier response. The client must
+    /// already have received the watch events for all changes up to `zxid`.
     fn saw(&mut self, pending: &Pending, zxid: Zxid, ledger: &Ledger) -> Result<(), String> {
         if zxid > ledger.last() {
             return Err(format!("{} shows {zxid}, {} is committed", pending.op, ledger.last()));
@@ -688,7 +690,8 @@ impl Client {
                 return Err(format!("an event of {} at {path}, which changed with {change}", header.zxid));
             }
         }
-        // After a reconnect, a deleted znode triggers two events: for the data watch and for the child watch.
+        // After a reconnect, a deleted znode triggers two events: one for the data watch and one for the child watch.
+        // So accept an extra event while `setWatches2` is the oldest pending request.
         is_expected |= self.pending.front().is_some_and(|pending| pending.op == OpCode::SET_WATCHES2);
         if is_expected || self.pending.iter().any(|pending| pending.watch && pending.path == path) {
             return Ok(());

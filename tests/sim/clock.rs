@@ -3,7 +3,8 @@
 use zoo_server::replica::event::Now;
 use zoo_server::time::{Instant, WallTime};
 
-/// A server's clocks: true time, scaled and shifted.
+/// A server's monotonic clock and wall clock. Both follow the simulator's true time, but with a rate error and an
+/// offset.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Clock {
     pub rate_ppm: i64,
@@ -16,7 +17,7 @@ impl Clock {
         Instant((1_000_000_000 + now as i64 + now as i64 * self.rate_ppm / 1_000_000) as u64)
     }
 
-    /// How long it takes, in true time, until this clock shows `later`.
+    /// The true time, in microseconds, that this clock needs to advance from `instant` to `later`.
     pub fn until(&self, instant: Instant, later: Instant) -> u64 {
         let wait = later.since(instant).as_micros() as i64;
         (wait * 1_000_000 / (1_000_000 + self.rate_ppm)) as u64 + 1

@@ -1,6 +1,6 @@
-//! Interrupts reconfigurations at every step. Also defines the configurations that a run starts with. These cover two
-//! special cases: an ensemble that grows from a few members, and old configuration files that were kept when the data
-//! was wiped.
+//! This module interrupts reconfigurations at each of their steps. It also defines the initial configurations of a run,
+//! which cover two special cases. In the first, the ensemble starts with a few members and grows. In the second, the
+//! data was wiped but the old configuration files were kept.
 //!
 //! A starting server knows its ensemble only from its files (see [`crate::files`]). In runs with
 //! [`Plan::cuts_reconfigurations`], processes often crash while a configuration is proposed, saved, acknowledged,
@@ -79,8 +79,9 @@ impl World {
         self.trace(|| format!("fault: {crash:?} in the reconfiguration of {server}, of all: {strikes_all}"));
     }
 
-    /// Called when a server has saved its configurations. If the proposed one promotes an observer, this may stop all
-    /// machines within their next steps. They stay down until the simulator heals a quorum.
+    /// Called when a server has saved its committed and proposed configurations. If the proposed configuration promotes
+    /// an observer, this function may make every machine lose power within its next few steps. The machines stay down
+    /// until the simulator heals a quorum.
     pub fn may_stop_at_promotion(&mut self, server: usize) {
         if !self.plan.stops_at_promotion || !self.is_faulty {
             return;
@@ -110,7 +111,8 @@ impl World {
         let mut candidates = servers.clone();
         while !candidates.is_empty() {
             let is_voter = |server: &usize| self.ledger.configuration().is_participant(server_id(*server));
-            // Drop voters first, so that the remaining quorum depends on the observer that is being promoted.
+            // With `stops_at_promotion`, try to remove voters from the set first. The remaining quorum then depends on
+            // the observer that is being promoted.
             let voter = candidates.iter().position(is_voter).filter(|_| self.plan.stops_at_promotion);
             let candidate = candidates.remove(voter.unwrap_or_else(|| random.index(candidates.len())));
             let others: Vec<usize> = servers.iter().copied().filter(|server| *server != candidate).collect();
@@ -133,11 +135,13 @@ impl World {
             })
     }
 
-    /// Whether `servers` must wait for another server because a new voter has a longer log than every old voter.
+    /// Whether `servers` must wait for another server before they can have a leader. This can happen if a new voter
+    /// (one that `next` adds) has a longer log than every old voter.
     ///
-    /// Only an old voter can lead. If it has logged the reconfiguration, that may have been committed. If the servers
-    /// that are absent or ahead also form a quorum of `next`, they may have committed the extra records. The leader then
-    /// must not truncate them (seed 197391). The operating guide lists this limit.
+    /// Only an old voter can lead. If that leader has logged the reconfiguration, the reconfiguration may have been
+    /// committed. The servers that are absent or ahead of the leader may also form a quorum of `next`. In that case,
+    /// they may have committed records that the leader lacks, so the leader must not truncate those records (seed
+    /// 197391). The operating guide lists this limit.
     fn needs_longer_log(&self, servers: &[usize], committed: &Membership, next: &Membership) -> bool {
         let rank = |server: usize| (self.servers[server].current_epoch, self.ledger.truths[server].last());
         let old_voters = servers.iter().filter(|server| committed.is_participant(server_id(**server)));

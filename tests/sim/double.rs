@@ -1,13 +1,15 @@
-//! A double is a second handle of a client's session. It models a process that was given the session's id and password,
-//! as with kazoo's `client_id` and Apache's `ZooKeeper(…, sessionId, sessionPasswd)`. It also models a connection that
-//! the client has abandoned but the server still holds open.
+//! A *double* is a second client that uses the session of a simulated client. It models a process that was given the
+//! session's id and password, as with kazoo's `client_id` and Apache's `ZooKeeper(…, sessionId, sessionPasswd)`. It
+//! also models a connection that the client has abandoned but the server still holds open.
 //!
 //! The double connects to any server, including the client's, and takes over the session. The client then reconnects
-//! and takes the session back. The double pings and reads as long as it gets responses. Sometimes it goes silent, and
-//! sometimes it closes the session. It usually closes the session right after the client has taken it back on any
-//! server, and the client then stays idle for a while. The double may request a timeout so short that the session
-//! expires before its previous server closes the connection. [`crate::handles`] checks that no response is sent too
-//! late.
+//! and takes the session back. The double sends pings and reads as long as it gets responses.
+//!
+//! Sometimes the double goes silent, and sometimes it closes the session. It usually sends the close right after the
+//! client has taken the session back on any server. The client then stays idle for a while.
+//!
+//! The double may also request a very short timeout. The session can then expire before the server that previously held
+//! it has closed the old connection. [`crate::handles`] checks that no response is sent too late.
 
 use std::collections::VecDeque;
 
@@ -24,7 +26,8 @@ use crate::network::{End, StreamId};
 use crate::random::Random;
 use crate::world::{Due, World};
 
-/// A double's xids start here, above any xid that its client reaches.
+/// The first xid of a double (a second handle of a client's session). It is higher than any xid that the client itself
+/// uses.
 pub const FIRST_XID: i32 = 1 << 30;
 /// The maximum number of requests in flight.
 const PIPELINED: usize = 3;
@@ -38,7 +41,8 @@ pub struct Double {
     next_xid: i32,
     pending: VecDeque<(Xid, OpCode)>,
     silent_until: u64,
-    /// A separate generator, so that the double does not change the other random draws.
+    /// The double has its own random number generator, so that it does not change the random numbers in the rest of the
+    /// simulation.
     random: Random,
     /// Set once the double has stopped connecting.
     pub is_retired: bool,
@@ -119,7 +123,7 @@ impl World {
             Link::Connecting(_, since) if now > since + 1_000_000 => self.double_hangs_up(double),
             Link::Open(_) if !is_silent && own.random.one_in(400) => self.double_hangs_up(double),
             Link::Open(_) if !is_silent && own.random.one_in(200) => {
-                // Sometimes long enough for the session to expire.
+                // Stay silent for a random time, which is sometimes long enough for the session to expire.
                 own.silent_until = now + own.random.below(2000 * own.timeout_ms as u64);
             }
             Link::Open(stream) if self.is_taken_back(double) && self.doubles[double].random.one_in(3) => {

@@ -102,7 +102,7 @@ impl World {
         self.tell_replica(to, Event::Notification { from: server_id(from), bytes: bytes.to_vec() });
     }
 
-    /// After a server starts, the others reconnect to it and resend their last votes.
+    /// Simulates how the other servers reconnect to a newly started server and resend their last votes.
     pub fn votes_again(&mut self, server: usize) {
         let pairs: Vec<(usize, usize)> = self.network.votes.keys().copied().filter(|(_, to)| *to == server).collect();
         for (from, to) in pairs {
@@ -176,8 +176,8 @@ impl World {
         }
     }
 
-    /// Schedules sending a part of the leader's log to a learner. The part is read when the connection is ready, while
-    /// the log keeps growing.
+    /// Schedules the transfer of a part of the leader's log to a learner. That part is read later, when the connection
+    /// is ready. The log keeps growing in the meantime.
     pub fn log_to_link(&mut self, server: usize, link: LinkId, after: Zxid, through: Zxid) {
         let life = self.servers[server].life;
         let Some(process) = self.process(server) else { return };
@@ -192,8 +192,8 @@ impl World {
         if !process.links.contains_key(&link) {
             return;
         }
-        // A DIFF starts from the history in memory, which can reach further back than the log (seed 182592). If the
-        // records are gone, the learner reconnects and gets a snapshot.
+        // The leader chooses a DIFF based on its history in memory, which can reach further back than its log (seed
+        // 182592). If the log no longer has the records, the learner reconnects and gets a snapshot.
         let may_be_gone = process.was_full || after < process.purgeable_through;
         let mut bytes = Vec::new();
         let read = read_between(&mut process.disk, after, through, |records| {
@@ -277,8 +277,8 @@ impl World {
         }
     }
 
-    /// Connects a stranger, which is no member, to the leader's quorum port. It poses as a member that has accepted a
-    /// later epoch, often the highest possible one.
+    /// Connects a stranger (a server that is not a member) to the leader's quorum port. The stranger pretends to be a
+    /// member that has accepted a later epoch, often the highest possible one.
     fn stranger_calls(&mut self, leader: usize) {
         let mut random = Random::new(self.plan.seed ^ self.now);
         let member = server_id((leader + 1 + random.index(self.servers.len() - 1)) % self.servers.len());

@@ -1,9 +1,11 @@
 //! Injects faults into the servers, and heals them.
 //!
 //! The fault model has two limits. First, a disk is corrupted only while the other servers hold every committed
-//! transaction. Second, the servers that have lost their disk and not yet recovered their history never form a quorum.
-//! A server that has lost its disk also stays down until no leader can still rely on an answer that it gave before the
-//! loss.
+//! transaction. Second, the servers that have lost their disk and not yet recovered their history are always too few to
+//! form a quorum.
+//!
+//! In addition, a server stays down for a while after it loses its disk. A leader may still rely on an answer that the
+//! server gave before the loss, so the server waits until that is no longer possible.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -178,8 +180,9 @@ impl World {
         self.crash(server, Crash::PowerCut);
     }
 
-    /// Wipes a server's disk, if two conditions hold. Every voter has served clients before, and the voters that have
-    /// lost their history, including this one, remain a minority. A voter with a corrupted file counts as one of them.
+    /// Wipes a server's disk, but only if two conditions hold. First, every voter must have served clients before.
+    /// Second, the voters that have lost their history, including this server, must remain a minority. A voter with a
+    /// corrupted file counts as having lost its history.
     fn lose_disk(&mut self, wipe: &Wipe) {
         let voters = &self.servers[..self.plan.participants];
         let wiped = 1 + voters.iter().filter(|server| server.is_in_doubt || server.is_rotten).count();
@@ -239,7 +242,7 @@ impl World {
         true
     }
 
-    /// Replaces a server's log with `files`, which end before its newest snapshot.
+    /// Replaces a server's log with `files`. The log in `files` ends before the zxid of the server's newest snapshot.
     fn replace_log(&mut self, server: usize, mut files: BTreeMap<String, Vec<u8>>) {
         let own = &mut self.servers[server];
         self.ledger.truths[server].fall_back(newest_snapshot(&own.device));
@@ -274,7 +277,8 @@ impl World {
         self.figures.wiped += 1;
     }
 
-    /// Whether a quorum of other servers has on disk every committed transaction and every record in this server's log.
+    /// Whether the ensemble can afford to lose this server's data. For a voter, a quorum of other servers must have
+    /// stored every committed transaction and every record in this server's log.
     fn is_dispensable(&self, server: usize) -> bool {
         let Some(own) = self.ledger.truths.get(server) else { return false };
         let newest = own.last().max(self.ledger.last());
@@ -321,8 +325,8 @@ impl World {
         self.servers[server].is_rotten = true;
     }
 
-    /// Stops injecting faults and heals these servers, except that the disks in `full` stay full. The other servers
-    /// stay down.
+    /// Stops injecting faults and heals the servers in `servers`. All other servers stay down. The disks of the servers
+    /// in `full` stay full.
     pub fn heal(&mut self, servers: &[usize], full: &[usize]) {
         self.is_faulty = false;
         self.network.blocked.clear();

@@ -22,16 +22,16 @@ const REFUSING: u64 = 2_000_000;
 pub type Configurations = (Arc<Membership>, Option<Arc<Membership>>);
 
 impl World {
-    /// Whether a server's files are unwritable at present. Uses its own random generator, so that the regression seeds
-    /// in `kept.rs` keep their other random draws.
+    /// Whether a server's files are currently unwritable. This function uses its own random generator, so it does not
+    /// change the other random numbers in a run. The regression seeds in `kept.rs` depend on those numbers.
     fn refuses_files(&self, server: usize) -> bool {
         let window = self.now / REFUSING;
         let mut random = Random::new(self.plan.seed ^ 0xf17e5 ^ (server as u64) << 32 ^ window << 40);
         self.is_faulty && self.plan.files_refuse.is_some_and(|one_in| random.one_in(one_in))
     }
 
-    /// Saves configurations on the log thread, before any later command. Returns false if the process crashed
-    /// meanwhile.
+    /// Simulates how the log thread saves the configurations before it handles any later command. Returns false if the
+    /// process crashed during the save.
     pub fn save_configurations(&mut self, server: usize, (committed, last_seen): Configurations) -> bool {
         if self.refuses_files(server) {
             self.trace(|| format!("server {server} cannot save the configuration {:x}", committed.version));
@@ -65,8 +65,8 @@ impl World {
         true
     }
 
-    /// Called when a client sees its reconfiguration succeed. Checks that the new members could start without the old
-    /// ones.
+    /// Called when a client sees its reconfiguration succeed. Checks that a quorum of the new configuration has saved
+    /// it, so that the new members could start without the old ones.
     pub fn check_saved(&mut self, version: i64) {
         let Some(membership) = self.ledger.configuration_of(version) else { return };
         let has_saved = |server: &usize| {
@@ -76,7 +76,8 @@ impl World {
             is_saved || own.process.is_none() || own.life > 1 && self.now < own.down_since + 5_000_000
         };
         let servers: Vec<usize> = (0..self.servers.len()).filter(has_saved).collect();
-        // Skip the check if the leader was removed: a member cannot learn what the others have saved.
+        // Skip the check if the reconfiguration removed the leader. In that case a member cannot find out what the
+        // other members have saved.
         let leader = self.leaders.get(&Zxid(version).epoch());
         let stays = leader.is_some_and(|(leader, _)| membership.is_participant(server_id(*leader)));
         if stays && !Ledger::is_quorum(membership, servers.iter().copied()) {

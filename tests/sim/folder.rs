@@ -1,8 +1,8 @@
 //! A server's zoo.cfg and dynamic files as real files, which the production code saves and loads.
 //!
 //! [`crate::files`] decides when each file is written, and knows what the files must contain. At each start, the server
-//! must accept its files and find the same configurations in them. The folder is in memory if possible, and its name
-//! does not affect the run.
+//! must accept its files and load the expected configurations from them. The files are in a temporary folder, on an
+//! in-memory file system if possible. The folder's name does not affect the run.
 
 use std::fs;
 use std::path::PathBuf;
@@ -25,7 +25,7 @@ const WRITABLE: &str = "the temporary folder is writable";
 pub struct Folder(TempDir);
 
 impl Folder {
-    /// The files as the operator writes them.
+    /// Creates a folder with the files that an operator would write: `zoo.cfg` and `myid`.
     fn new(plan: &Plan, server: usize) -> Self {
         let folder = Self(tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect(WRITABLE));
         let data_dir = folder.0.path().join("data");
@@ -72,7 +72,8 @@ impl World {
             return None;
         }
         let (committed, next) = self.files(server);
-        // Ignore a proposal that changes no member and only gives the hand-written configuration its first version.
+        // A hand-written configuration has version 0. Ignore the proposal that gives it its first real version, because
+        // that proposal changes no member.
         let next = next.filter(|next| committed.version != 0 || Membership::is_reconfiguration(next.version));
         let own = &mut self.servers[server];
         if let Some((_, proposed)) = &mut own.configurations {
@@ -95,7 +96,8 @@ impl World {
         loaded.ok()
     }
 
-    /// Lets the production code write a server's real files, if it has any.
+    /// Saves the configurations in real files, using the production code. Does nothing if the server has no real
+    /// configuration files.
     pub fn save_files(&mut self, server: usize, committed: &Membership, last_seen: Option<&Membership>) {
         let Some(store) = self.process(server).and_then(|process| process.config_store.as_ref()) else { return };
         let saved = store.save(committed, last_seen);

@@ -22,7 +22,7 @@ use crate::network::StreamId;
 use crate::shard::Said;
 use crate::world::World;
 
-/// For how many ticks a connection may still get responses after its session has ended or moved.
+/// The number of ticks during which a connection may still get responses after its session has ended or moved.
 const GRACE_TICKS: u64 = 2;
 
 /// How a session ended.
@@ -30,7 +30,7 @@ const GRACE_TICKS: u64 = 2;
 struct End {
     /// When each server applied the end of the session.
     applied: BTreeMap<usize, u64>,
-    /// When a quorum had applied it.
+    /// The time by which a quorum of servers had applied the end of the session.
     decided: Option<u64>,
 }
 
@@ -53,7 +53,7 @@ pub struct Handles {
 }
 
 impl Handles {
-    /// Records that this transaction ends a session.
+    /// Notes that the transaction `zxid` ends `session`.
     pub fn ended(&mut self, session: SessionId, zxid: Zxid) {
         if let std::collections::btree_map::Entry::Vacant(vacant) = self.ends.entry(session) {
             vacant.insert(End::default());

@@ -37,18 +37,20 @@ struct Append {
     is_slow_in_write: bool,
 }
 
-/// The state of one process.
+/// The state that these checks keep for one server process.
 pub struct Hangs {
     disk: DiskWatch,
     hanging: HangWatch,
     ended: SlowOperations,
     stall: Option<Stall>,
     append: Option<Append>,
-    /// A separate generator, so that the other random draws are unchanged.
+    /// Hangs have their own random number generator, so that they do not change the random numbers in the rest of the
+    /// simulation.
     random: Random,
 }
 
-/// `Ok(true)` if the server has counted a slow operation.
+/// The result of checking the server's reports of a slow disk. `Ok` holds whether the server has counted a slow
+/// operation. `Err` describes a false or missing report.
 pub type Verdict = Result<bool, String>;
 
 impl Hangs {
@@ -63,7 +65,8 @@ impl Hangs {
         }
     }
 
-    /// For how many microseconds the next operation hangs. Half of the hangs are so short that a tick may miss them.
+    /// Chooses how long the next disk operation hangs, in microseconds. The result is usually 0. Half of the hangs are
+    /// so short that they may end before a tick notices them.
     pub fn choose(&mut self) -> u64 {
         match self.random.below(600) {
             0 => self.random.between(90_000, 150_000),
@@ -82,14 +85,14 @@ impl Hangs {
         }
     }
 
-    /// The disk's report for the write in flight, if the write completes now.
+    /// Returns the write and sync durations that the disk would report if the write in flight completed now.
     pub fn took(&self, now: Instant) -> Took {
         let Some(append) = &self.append else { return Took::default() };
         let (slow, fast) = (Some(now.since(append.since)), Some(Duration::ZERO));
         if append.is_slow_in_write { Took { write: slow, sync: fast } } else { Took { write: fast, sync: slow } }
     }
 
-    /// Called when the log core has taken its completions and reported them.
+    /// Called after the log core has processed and reported its completed disk operations.
     pub fn completed(&mut self, core: &LogCore) {
         self.append.take_if(|_| !core.is_appending());
     }

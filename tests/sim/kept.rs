@@ -1,12 +1,13 @@
 //! Seeds that have found a bug. Every test run starts with them. The comment after each seed describes the bug or where
 //! it was. The prefixes "Checker:" and "Simulator:" mark bugs in the test code, not in the server.
 //!
-//! A seed always gives the same plan: the same servers, clients and kinds of faults. But its order of events changes
-//! whenever a code change makes the servers send different messages. The seed may then no longer trigger its bug, so it
-//! does not replace a regression test.
+//! A seed always gives the same plan: the same servers, clients and kinds of faults. But the order of events changes
+//! whenever a code change makes the servers send different messages. The seed may then no longer trigger its bug, so a
+//! seed in this list is no substitute for a regression test.
 
-/// These seeds were found before the simulator had four features, and run without them: second handles of a session
-/// (doubles), logs restored from a backup, growth from one server, and session keys.
+/// These seeds run with four features of the simulator turned off, because the seeds were found before those features
+/// existed. The features are doubles (second handles of a session), logs restored from a backup, growth from one
+/// server, and session keys.
 const EARLY: &[u64] = &[
     1,       // The queues in which a learner's clients wait.
     10,      // The same.
@@ -44,7 +45,8 @@ const EARLY: &[u64] = &[
     1019931, // A member with a full disk returned to the election before the others had finished.
 ];
 
-/// These seeds are older than the faults of `Plan::add_rare_faults`, and run without them.
+/// These seeds were recorded before `Plan::add_rare_faults` was introduced, so they run without the faults that it
+/// adds.
 const MIDDLE: &[u64] = &[
     10014,  // With a full disk, a server followed in an epoch that was not durable.
     11467,  // A power cut hit a server whose log ended before its snapshot, and it never started again.
@@ -64,7 +66,7 @@ const MIDDLE: &[u64] = &[
     6450,   // Only the new members had logged a reconfiguration, and no leader could win against them.
 ];
 
-/// These seeds run with their ordinary plan. Add new ones here.
+/// These seeds run with their ordinary plan, in which no feature or fault is turned off. Add new seeds here.
 const LATER: &[u64] = &[
     3065,   // A member exited because its disk was too full for a truncation.
     5428,   // Simulator: the history was shorter than one round trip, so a learner never caught up.

@@ -29,7 +29,8 @@ impl World {
         let Some(process) = self.process(server) else { return };
         if now > process.shards[shard].lease && now <= process.lease {
             process.shards[shard].lease = process.lease;
-            // First apply the session ends that the replica knew of before it granted this lease.
+            // The replica may have seen sessions end before it granted this lease. Process its queued messages first,
+            // so that the shard knows that those sessions have ended.
             for message in std::mem::take(&mut process.shard_inboxes[shard]) {
                 process.shards[shard].hear(message, now);
             }

@@ -1,4 +1,5 @@
-//! Checks the servers. Tracks what each server really has on disk, and the total order of committed transactions.
+//! The ledger, which checks the simulated servers. It tracks what each server really has on disk, and the total order
+//! of committed transactions.
 //!
 //! A transaction counts as committed when any server first shows a client a state that contains it. From then on:
 //!
@@ -45,8 +46,8 @@ impl Logged {
 pub struct Truth {
     /// The log begins after this zxid. Earlier transactions exist only in a snapshot.
     pub base: Zxid,
-    /// All transactions in the server's state, from the first one on. Includes those from its own or a leader's
-    /// snapshot.
+    /// All transactions in the server's state, from the first one on. The list includes transactions that the server
+    /// holds only in a snapshot, whether it wrote that snapshot or received it from a leader.
     pub records: Vec<Logged>,
     /// Records through this zxid are certainly durable.
     pub durable: Zxid,
@@ -55,10 +56,11 @@ pub struct Truth {
     /// A truncation or a snapshot installation that the disk has not yet confirmed.
     pub truncating: Option<Zxid>,
     pub installing: Option<Zxid>,
-    /// The records that make up the last snapshot sent by a leader.
+    /// The last snapshot that a leader sent to this server, represented as the list of records that it covers.
     pub sent: Vec<Logged>,
-    /// The records of a disk that was wiped, kept until the server has data again. A record that the server
-    /// acknowledged before the loss may still be committed on the strength of that acknowledgement.
+    /// The records that were on the server's disk when it was wiped. They are kept here until the server has data
+    /// again. If the server acknowledged a record before the wipe, that acknowledgment may still count towards the
+    /// record's commit.
     lost: Vec<Logged>,
 }
 
@@ -73,8 +75,8 @@ impl Truth {
         Some(&self.records[index])
     }
 
-    /// Whether the server has the transaction durably, in its log or in a snapshot, or had it on the disk that it just
-    /// lost.
+    /// Whether the transaction is durable in the server's log or in its snapshot. Also true if the transaction was
+    /// durable on the disk that the server has just lost.
     fn has_durably(&self, logged: &Logged) -> bool {
         let is_it = |record: &Logged| record.fingerprint == logged.fingerprint;
         let was_lost = || self.lost.iter().any(|record| record.zxid == logged.zxid && is_it(record));
@@ -97,7 +99,8 @@ impl Truth {
         *self = Self { base: zxid, records, durable: zxid, lost, ..Self::default() };
     }
 
-    /// The first transaction from this server's standalone time that would be lost if `kept` replaced its records.
+    /// Returns the first standalone transaction that this server would lose if its records were replaced by `kept`. A
+    /// standalone transaction is one that the server wrote while it ran alone, in epoch 0.
     pub fn lost_by(&self, kept: &[Logged]) -> Option<Zxid> {
         let is_kept = |own: &Logged| {
             let at = kept.binary_search_by_key(&own.zxid, |record| record.zxid);
@@ -114,7 +117,7 @@ impl Truth {
         })
     }
 
-    /// Records that the log was truncated after `to`.
+    /// Updates the ledger after a truncation has removed all records after `to` from the log.
     pub fn truncate(&mut self, to: Zxid) -> Verdict {
         let end = self.records.partition_point(|record| record.zxid <= to);
         self.loses_nothing(&self.records[..end])?;
@@ -125,7 +128,7 @@ impl Truth {
         Ok(())
     }
 
-    /// Records that the leader's snapshot has replaced the whole state.
+    /// Notes that the server has installed the leader's snapshot at `zxid`, which replaces its whole state.
     pub fn install(&mut self, zxid: Zxid) -> Verdict {
         let mut records = std::mem::take(&mut self.sent);
         records.retain(|record| record.zxid <= zxid);
@@ -144,7 +147,8 @@ pub struct Entry {
     pub err: ErrorCode,
     /// The created path, if any.
     pub created: Option<String>,
-    /// The tree's digest after it, once a server has shown a state that ends with it.
+    /// The tree's digest after this transaction. If the record has no digest, this is `None` until a server shows its
+    /// tree at this zxid.
     digest: Option<u64>,
 }
 
@@ -155,7 +159,8 @@ pub struct Ledger {
     pub entries: Vec<Entry>,
     pub model: Model,
     by_request: BTreeMap<(SessionId, i32), Zxid>,
-    /// For each request in flight: the newest zxid in any response to a write, at the time when the request was sent.
+    /// For each request in flight, the value that `answered` had when the request was sent. The request's transaction
+    /// must get a higher zxid.
     floors: BTreeMap<(SessionId, i32), Zxid>,
     /// Requests that were answered as not executed.
     refused: BTreeSet<(SessionId, i32)>,
@@ -195,10 +200,11 @@ impl Ledger {
         }
     }
 
-    /// Records that a server has activated this configuration. Returns whether the configuration is new.
+    /// Notes in the ledger that a server has activated this configuration. Returns whether the configuration is new.
     pub fn holds(&mut self, membership: &Membership) -> Result<bool, String> {
         if membership.version == 0 {
-            // Version 0 is written by the operator, and differs for each joining server.
+            // A configuration with version 0 comes from the operator. It differs for each joining server, so it is not
+            // recorded or compared.
             return Ok(false);
         }
         match self.configurations.get(&membership.version) {
@@ -236,7 +242,7 @@ impl Ledger {
         self.configurations.last_key_value().expect("the initial configuration exists").1
     }
 
-    /// Whether those servers are a quorum of a configuration.
+    /// Whether `servers` form a quorum in `membership`.
     pub fn is_quorum(membership: &Membership, servers: impl Iterator<Item = usize>) -> bool {
         membership.contains_quorum(servers.map(server_id))
     }
@@ -264,12 +270,14 @@ impl Ledger {
         self.find(*self.by_request.get(&(session, cxid))?)
     }
 
-    /// Records a client request that may become a transaction.
+    /// Call this when a client sends a request that may become a transaction. It stores the newest zxid that any
+    /// response to a write has contained so far.
     pub fn requested(&mut self, session: SessionId, cxid: i32) {
         self.floors.insert((session, cxid), self.answered);
     }
 
-    /// Records that a client's request was answered as not executed.
+    /// Call this when a server has told the client that its request was not executed. Fails if the ledger shows that
+    /// the request succeeded.
     pub fn refused(&mut self, session: SessionId, cxid: i32) -> Verdict {
         if let Some(entry) = self.of_request(session, cxid)
             && entry.err == ErrorCode::OK
@@ -302,7 +310,8 @@ impl Ledger {
     pub fn recovered(&mut self, server: usize, base: Zxid, records: Vec<Logged>, is_rotten: bool) -> Verdict {
         let last = records.last().map_or(base, |record| record.zxid);
         let truth = &mut self.truths[server];
-        // An unconfirmed operation may or may not have reached the disk.
+        // The server may have stopped before the disk confirmed a truncation or a snapshot installation. The recovered
+        // log shows whether that operation took effect.
         if let Some(to) = truth.truncating.take().filter(|to| last <= *to) {
             truth.truncate(to)?;
         }
@@ -392,7 +401,7 @@ impl Ledger {
         if self.shown_count.is_multiple_of(64) { self.compare_tree(server, view) } else { Ok(()) }
     }
 
-    /// Records that a server has made the state at this zxid visible to clients.
+    /// Call this when `server` has made the state at `zxid` visible to clients.
     pub fn applied(&mut self, server: usize, zxid: Zxid, now: u64) {
         let (_, membership) = self.configurations.last_key_value().expect("the initial configuration exists");
         let is_quorum = |servers: &[usize]| Self::is_quorum(membership, servers.iter().copied());
@@ -469,7 +478,8 @@ impl Ledger {
             if let Some(before) = self.by_request.get(&request) {
                 return Err(format!("{zxid} and {before} are the same request {} of {}", request.1, request.0));
             }
-            // Successful requests must commit in xid order. A double has its own xid range, which is left out here.
+            // A session's successful requests must commit in xid order. This check skips the requests of a double (a
+            // second handle of the session), whose xids start at `FIRST_XID`.
             let newest = self.by_request.range((request.0, 0)..(request.0, FIRST_XID)).next_back();
             if let Some(((_, cxid), before)) = newest.filter(|((_, cxid), _)| *cxid > request.1)
                 && err == ErrorCode::OK

@@ -2,8 +2,9 @@
 //! The checker knows nothing of zxids, servers or logs. It sees only the start, the end and the response of each
 //! request. A request without a response may have taken effect at any time after its start, or never.
 //!
-//! It checks writes, deletes, and reads after a `sync`. Such a read counts as starting with the `sync`. A znode's
-//! version counts its writes, so few orders are possible and the search is short.
+//! The checker covers writes, deletes, and reads that follow a `sync`. The start of the `sync` counts as the start of
+//! such a read. Each write increments the znode's version, so few orders of the requests are possible and the search is
+//! short.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -31,7 +32,7 @@ pub enum What {
         version: Option<i32>,
     },
     Delete,
-    /// The value and the version; `None`: there was no such znode.
+    /// A read, with the value and the version that it returned. `None` means that the znode did not exist.
     Read(Option<(u64, i32)>),
 }
 
@@ -55,10 +56,10 @@ impl What {
     }
 }
 
-/// The step limit of a search. A znode that exceeds it gets no verdict.
+/// The maximum number of steps in the search for one znode. If the search needs more, that znode gets no verdict.
 const STEPS_MAX: u64 = 200_000;
 
-/// How many znodes were checked, and how many exceeded the step limit.
+/// The number of calls in the checked histories, and the number of znodes whose check exceeded the step limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Judged {
     pub calls: u64,
@@ -99,8 +100,8 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Whether the remaining calls can be linearized from `state`. All calls before `first` are done. Returns `None` at
-    /// the step limit.
+    /// Whether the remaining calls can be linearized, starting from `state`. All calls before the index `first` are
+    /// already linearized. Returns `None` if the search exceeds `STEPS_MAX` steps.
     fn goes_on(&mut self, mut first: usize, count: usize, state: State) -> Option<bool> {
         self.steps += 1;
         if self.steps > STEPS_MAX {
@@ -110,7 +111,8 @@ impl Search<'_> {
             first += 1;
         }
         self.furthest = self.furthest.max(first);
-        // A call cannot precede another call that ended before it began.
+        // Find the calls that can take effect next. A call qualifies only if no other remaining call ended before this
+        // call began.
         let mut deadline = u64::MAX;
         let mut candidates = Vec::new();
         for index in first..self.calls.len() {
@@ -124,7 +126,8 @@ impl Search<'_> {
         }
         candidates.retain(|index| self.calls[*index].begun <= deadline);
         if candidates.iter().all(|index| self.calls[*index].ended.is_none()) {
-            // The remaining calls may never have taken effect.
+            // None of the remaining calls has ended. It is possible that they never took effect, so they need no place
+            // in the order.
             return Some(true);
         }
         let open: Vec<usize> = std::iter::once(count).chain(candidates.iter().copied()).collect();

@@ -2,11 +2,16 @@
 //!
 //! A run executes a [`plan`] in a [`world`] of up to five servers, plus observers. Each server is the real `Replica`
 //! and `LogCore` on a simulated disk ([`server`], [`shard`]). Servers and [`client`]s communicate over a simulated
-//! [`network`]. [`faults`] injects the faults listed in [`plan::Fault`]; the module documentation of each part and of
-//! `zoo_server::storage::sim_disk` describes their behavior. Several checkers watch the run. [`ledger`] and [`model`]
-//! check the servers, [`client`] checks the responses, and [`linear`] checks linearizability. [`handles`] checks that
-//! ended or moved sessions get no responses. A session may have several connections at once ([`double`]). [`run`] first
-//! checks safety under faults. It then heals a quorum, and checks progress and that all servers reach the same state.
+//! [`network`]. A session may have several connections at once ([`double`]).
+//!
+//! The module [`faults`] injects the faults listed in [`plan::Fault`]. Their effects are described in the documentation
+//! of each simulated part, and in `zoo_server::storage::sim_disk`.
+//!
+//! Several checkers watch the run. [`ledger`] and [`model`] check the servers, [`client`] checks the responses, and
+//! [`linear`] checks linearizability. The module [`handles`] checks that ended or moved sessions get no responses.
+//!
+//! The module [`run`] first checks safety under faults. It then heals a quorum, and checks that the servers make
+//! progress and all reach the same state.
 //!
 //! Some runs also use production code from the server's I/O layer. That code handles the configuration files
 //! ([`folder`]), the [`addresses`] of peers, the reports of disks that hang ([`hangs`]), and back-pressure ([`probe`]).
@@ -58,7 +63,7 @@ use runner::{Tally, env_number, run_seeds};
 /// The default number of seeds.
 const SEEDS: u64 = if cfg!(debug_assertions) { 60 } else { 2_000 };
 
-/// The maximum number of seeds tried to detect a sabotage.
+/// How many seeds the test tries, at most, until the checkers detect a sabotage (a deliberate bug).
 const SABOTAGE_SEEDS: u64 = 2_000;
 
 /// Prints a line, bypassing the output capture of the test harness.
@@ -84,7 +89,8 @@ fn seeds() {
     let tally = run_seeds(kept::seeds().chain(from..from + count), |seed| Plan::of(seed, None), runner::FAILURES_MAX);
     say(&tally.figures());
     if count >= 500 {
-        // The runs must reach the situations that they are meant to test, and nearly all responses must be checked.
+        // Every situation that the simulator is meant to test must have occurred. The linearizability check must also
+        // have reached a verdict in nearly all cases.
         let total = &tally.total;
         let met = [total.crashes, total.disk_failures, total.snapshots, total.truncations, total.installs];
         let more = [total.wiped, total.restored, total.reconfigured, total.joiners_restarted];

@@ -51,7 +51,7 @@ pub struct Model {
     past: BTreeMap<String, Vec<(Zxid, Option<Node>)>>,
     /// All sessions, live or ended.
     sessions: BTreeMap<SessionId, Life>,
-    /// By session: its ephemerals.
+    /// The paths of each session's ephemeral znodes.
     ephemerals: BTreeMap<SessionId, BTreeSet<String>>,
     /// The last sequence number assigned under each path.
     numbers: BTreeMap<String, i64>,
@@ -105,7 +105,8 @@ impl Model {
             .map(|(zxid, _)| *zxid)
     }
 
-    /// The first transaction after `after` that created or deleted a znode or one of its children.
+    /// Returns the first transaction later than the zxid `after` that created or deleted the znode at `path` or one of
+    /// its children.
     pub fn next_child_change(&self, path: &str, after: Zxid) -> Option<Zxid> {
         let past = self.past.get(path)?;
         let from = past.partition_point(|(changed, _)| *changed <= after);
@@ -226,7 +227,8 @@ impl Model {
                     self.put(path, zxid, Some(node));
                 }
             }
-            // A failed multi lists the operations prepared before the failure, and changes nothing.
+            // A failed multi changes nothing, although its transaction lists the operations that were prepared before
+            // the failure.
             Txn::Multi(subs) if subs.iter().any(|sub| matches!(sub.txn, Txn::Error { .. })) => {}
             Txn::Multi(subs) => {
                 for sub in subs {

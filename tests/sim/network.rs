@@ -1,5 +1,6 @@
-//! The simulated network. It carries byte streams between two endpoints, and election votes. A new vote from one server
-//! to another replaces the previous one, even if that has not been delivered yet.
+//! The simulated network. It carries two kinds of traffic: election votes, and byte streams between two endpoints. A
+//! new vote replaces the previous vote from the same sender to the same recipient, even if the previous vote is still
+//! undelivered.
 //!
 //! Fault model:
 //! - A message has a random delay. A stream's bytes keep their order, but are split at arbitrary points. Client streams
@@ -9,7 +10,7 @@
 //! - A stream can break. Data in flight is lost, and each end notices after its own delay, or only when it sends.
 //! - When a process ends, its machine closes its streams after the data already sent. A power cut notifies no peer. A
 //!   peer that sends to a dead process gets a reset once the machine is up.
-//! - Votes are resent when two servers reconnect. A vote in flight may be lost then.
+//! - When two servers reconnect, they resend their votes. A vote that is still in flight at that moment may be lost.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -17,16 +18,17 @@ use std::sync::Arc;
 use zoo_server::ids::ServerId;
 use zoo_server::replica::event::{DialId, LinkId};
 
-/// A machine: servers first, then clients, then their doubles.
+/// The index of a simulated machine. The servers have the lowest indexes, followed by the clients and then the doubles.
+/// A double is a second handle of a client's session.
 pub type Machine = usize;
 
-/// Counts the starts of a server's process.
+/// The number of times that a server's process has been started.
 pub type Life = u32;
 
 /// A stream's id, which is never reused.
 pub type StreamId = u64;
 
-/// The owner of one end of a stream. A double is another handle of a client's session.
+/// The owner of one end of a stream. A `Double` is a second client that uses another client's session id and password.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum End {
     Client(usize),
@@ -64,7 +66,7 @@ pub enum Piece {
 pub struct Stream {
     pub ends: [End; 2],
     pub machines: [Machine; 2],
-    /// From each end to the other.
+    /// One pipe per direction: `pipes[i]` carries the data that `ends[i]` sends.
     pub pipes: [Pipe; 2],
     /// Whether each end still considers the stream open.
     pub is_open: [bool; 2],
@@ -133,7 +135,7 @@ impl Network {
     }
 }
 
-/// Servers count from 1.
+/// Converts a server's index, which starts at 0, to its id, which starts at 1.
 pub const fn server_id(index: usize) -> ServerId {
     ServerId(index as i64 + 1)
 }

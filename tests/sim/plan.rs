@@ -1,5 +1,6 @@
-//! The plan that a seed determines: the numbers of servers and clients, the kinds of faults and their frequency. Each
-//! seed disables some features, which reaches corner cases that a uniform mix would miss.
+//! The plan of a simulation run. The seed determines the numbers of servers and clients, the kinds of faults and their
+//! frequency. Each seed also disables some features. The runs thereby reach corner cases that a uniform mix of all
+//! features would miss.
 
 use zoo_server::ids::Zxid;
 
@@ -10,9 +11,9 @@ use crate::random::Random;
 /// A deliberate bug in the servers or their environment, to show that the checkers detect it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Sabotage {
-    /// The log is reported as durable too early.
+    /// Log writes are reported as durable before they are synced.
     AckBeforeSync,
-    /// The epochs are saved at once, before the records that must be durable first.
+    /// The epochs are saved too early, before the log records that they depend on are durable.
     EpochBeforeHistory,
     /// The leader receives an acknowledgement that its follower never sent.
     CommitWithoutQuorum,
@@ -62,7 +63,7 @@ pub enum Fault {
     Kill,
     /// A machine loses power. Unsynced writes are lost, torn or intact.
     PowerCut,
-    /// A kill or a power cut, after a number of further steps of the process.
+    /// A process runs for a random number of further steps. Then it is killed, or its machine loses power.
     CrashAtStep,
     /// All machines lose their power at once.
     PowerCutOfAll,
@@ -72,7 +73,7 @@ pub enum Fault {
     Partition,
     /// One direction between two servers is cut.
     OneWay,
-    /// A connection is cut; either end may not notice.
+    /// A connection is cut. One or both ends may not notice until they send.
     CutStream,
     /// A disk is slow.
     SlowDisk,
@@ -107,35 +108,36 @@ impl Fault {
 /// How the client of [`crate::probe`] behaves.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Probe {
-    /// It sends many requests, and reads nothing for longer than its timeout, but pings. Its session must survive.
+    /// The client sends many requests. It then reads nothing for longer than its session timeout, but keeps sending
+    /// pings. Its session must survive.
     ReadsSlowly,
-    /// It blocks until it has sent all its requests, and only then reads. That must not deadlock.
+    /// The client sends all its requests with blocking writes, and only then reads. This must not cause a deadlock.
     SendsFirst,
     /// The client's session expires, and the replica's message that tells the shard to close the connection is lost.
     /// The server must close the connection at the client's next ping.
     MissesClose,
 }
 
-/// The formerly standalone server, and the number of its transactions.
+/// A server that ran standalone before it joined the ensemble. `records` is the number of transactions from that time.
 #[derive(Clone, Copy, Debug)]
 pub struct Grown {
     pub server: usize,
     pub records: u32,
 }
 
-/// The worst case of a lost disk. One server (`lagging`) is down before the loss, so it misses the last writes. Another
-/// server (`server`) then loses its disk. When these two meet in an election, a server that still has those writes
-/// (`absent`) is down.
+/// The worst case of a lost disk, which involves three servers. First, `lagging` goes down and misses the last writes.
+/// Then `server` loses its disk. When `lagging` and `server` meet in an election, the third server, `absent`, still has
+/// those writes but is down.
 #[derive(Clone, Copy, Debug)]
 pub struct Wipe {
     /// When the disk is lost.
     pub at: u64,
     /// The server that loses its disk.
     pub server: usize,
-    /// The server that is down before the loss.
+    /// The server that is down just before `server` loses its disk, and so misses the latest writes.
     pub lagging: usize,
     pub loss: Loss,
-    /// The server that is down when the wiped server returns, and for how long.
+    /// `absent` is the server that is down when the wiped server restarts. `absent_for` is how long it stays down.
     pub absent: usize,
     pub absent_for: u64,
 }
@@ -145,7 +147,7 @@ pub struct Wipe {
 pub enum Loss {
     /// All files.
     Disk,
-    /// The newest records: the log is restored from a backup that is older than the newest snapshot.
+    /// The end of the log. The log is replaced by a backup that is older than the newest snapshot.
     EndOfLog,
     /// The whole log. The epoch files and any snapshots remain.
     Log,
@@ -164,13 +166,14 @@ impl Loss {
     }
 }
 
-/// The replication links of one server build up a backlog in one direction. Packets keep arriving, but ever later.
+/// A fault in which one server's replication links build up a backlog in one direction. Packets keep arriving, but with
+/// a growing delay.
 #[derive(Clone, Copy, Debug)]
 pub struct Backlog {
     server: usize,
     is_inbound: bool,
     start: u64,
-    /// Below `syncLimit`, so the links stay open.
+    /// The maximum additional delay of a packet. It is below `syncLimit`, so the links stay open.
     delay_max: u64,
 }
 
@@ -192,8 +195,9 @@ impl Backlog {
     }
 }
 
-/// How long a machine stays off after its disk was replaced: three times `initLimit`. A new leader that is still
-/// waiting for a quorum may rely that long on an answer that the server gave before it lost its disk.
+/// How long a machine stays off after its disk was replaced: three times `initLimit`. The server may have answered a
+/// new leader just before it lost its disk. A leader that is still waiting for a quorum may rely on that answer for
+/// this long.
 pub const WIPED_FOR: u64 = 6_000_000;
 
 /// See the module documentation. Times are in microseconds.
@@ -206,7 +210,7 @@ pub struct Plan {
     pub observers: usize,
     pub shards: usize,
     pub clients: usize,
-    /// Other handles of the clients' sessions.
+    /// The number of doubles. A double is a second handle of a client's session.
     pub doubles: usize,
     /// Milliseconds.
     pub tick_ms: u32,
@@ -216,7 +220,7 @@ pub struct Plan {
     pub fault_every: u64,
     /// The enabled kinds of faults.
     pub faults: Vec<Fault>,
-    /// How far the servers' clocks may run from the true time, in millionths.
+    /// The maximum drift of a server's clock, in parts per million. A clock may run fast or slow by up to this rate.
     pub clock_rate_ppm: u64,
     /// The mean time between two requests of a client.
     pub think: u64,
@@ -227,18 +231,19 @@ pub struct Plan {
     /// The usual delay of a message, and how many messages per thousand take much longer.
     pub latency: u64,
     pub slow_per_mille: u64,
-    /// Transactions that a member keeps for its learners.
+    /// The maximum number of transactions that a member keeps for its learners.
     pub history_max: usize,
-    /// The bytes of history that a learner is sent at once while it catches up.
+    /// How many bytes of history the leader sends at a time to a learner that is catching up.
     pub piece_bytes: usize,
-    /// The maximum time until data queued for a learner has been sent. The connection accepts no more data until then.
+    /// The maximum time that a connection takes to send the data queued for a learner. The connection accepts no more
+    /// data during that time.
     pub link_lag: u64,
     pub finalize_wait_ms: u64,
     pub force_snapshot_sync: bool,
     /// The number of transactions per epoch after which the leader steps down. Simulates an early overflow of the zxid
     /// counter.
     pub epoch_txns_max: u32,
-    /// Ephemerals that one transaction deletes when a session ends.
+    /// The maximum number of ephemerals that one transaction deletes when a session ends.
     pub ending_step: usize,
     /// If set, every disk starts the run with one transaction, whose zxid has epoch 1 and this counter. If `None`, the
     /// disks start empty.
@@ -252,7 +257,8 @@ pub struct Plan {
     pub reconfigures: bool,
     /// If set to n, a server's configuration files are unwritable in one of every n time periods, on average.
     pub files_refuse: Option<u64>,
-    /// Servers often crash in the middle of a reconfiguration, which may replace the whole member list.
+    /// Whether servers often crash in the middle of a reconfiguration. In such a run, a reconfiguration may also
+    /// replace the whole member list.
     pub cuts_reconfigurations: bool,
     /// An ensemble of one adds members, and its leader crashes during the reconfiguration. There are no other faults.
     pub grows_from_one: bool,
@@ -260,22 +266,25 @@ pub struct Plan {
     pub founders: usize,
     /// The members' data was wiped before the run, but their old configuration files remain and have this version.
     pub old_files: Option<Zxid>,
-    /// Whether to check the disks of a quorum at each commit. Otherwise missing data is detected only when it is
-    /// needed.
+    /// Whether to check at each commit that a quorum has the transaction on disk. Without this check, missing data is
+    /// detected only when it is needed.
     pub checks_disks: bool,
-    /// Some disks stay full when a quorum is healed: as many as the ensemble can tolerate.
+    /// When the run heals a quorum, it leaves some disks full: as many as the ensemble can tolerate.
     pub keeps_full: bool,
     /// Strangers connect to the quorum port of every new leader.
     pub has_strangers: bool,
-    /// Overwriting a block needs free space, as on btrfs. A full disk then rejects writes into reserved segments.
+    /// Whether the disk needs free space to overwrite a block, as btrfs does. If so, a full disk rejects even writes
+    /// into reserved segments.
     pub copies_on_write: bool,
     /// Servers save and load real configuration files, and can connect only to the addresses in them.
     pub has_real_files: bool,
-    /// All machines lose their power while an observer is being promoted. The healed quorum includes the observer.
+    /// All machines lose power while an observer is being promoted. When the simulator later restores a quorum, it
+    /// prefers one that depends on that observer.
     pub stops_at_promotion: bool,
     /// Writes and syncs sometimes hang, and the servers must report that.
     pub has_hangs: bool,
-    /// Ephemerals have such long names that a few of them exceed the longest record that Apache's servers accept.
+    /// Ephemeral znodes have very long names. The names of a few znodes together exceed the longest record that
+    /// Apache's servers accept.
     pub has_long_names: bool,
     /// The additional time that every installation of a snapshot takes. It is either 0 or longer than `initLimit`. In
     /// the second case, the run checks that all servers still manage to join while clients write.
@@ -347,7 +356,8 @@ impl Plan {
             latency: random.between(50, 3_000),
             slow_per_mille: if random.one_in(2) { 0 } else { random.below(50) },
             history_max: random.between(1, 200) as usize,
-            // With both small pieces and slow links, a learner could not keep up with the clients' writes.
+            // `piece_bytes` and `link_lag` use the same random draw, so that small pieces never occur together with
+            // slow links. That combination would prevent a learner from keeping up with the clients' writes.
             piece_bytes: if Random::new(seed ^ 0x1a6).one_in(2) { 200 } else { 20_000 },
             link_lag: {
                 let mut random = Random::new(seed ^ 0x1a6);
@@ -395,7 +405,8 @@ impl Plan {
             trace: false,
         };
         if plan.wipe.is_some_and(|wipe| wipe.loss == Loss::EndOfLog) {
-            // Take snapshots often enough that one is newer than the backup.
+            // This run restores a server's log from an old backup. Take snapshots often, so that at least one snapshot
+            // is newer than that backup.
             plan.snapshot_txns_max = random.between(5, 30);
         }
         plan.cut_reconfigurations();
@@ -405,8 +416,8 @@ impl Plan {
         plan
     }
 
-    /// Interrupts reconfigurations in half of the runs that have them. Uses a separate generator, so that the other
-    /// runs are unchanged.
+    /// Enables crashes during reconfigurations in half of the runs that reconfigure. The choice comes from a separate
+    /// random generator, so that the remaining runs are unchanged.
     fn cut_reconfigurations(&mut self) {
         let mut random = Random::new(self.seed ^ 0x4ec0);
         if !self.reconfigures || self.sabotage.is_some() || self.grown.is_some() || random.one_in(2) {
@@ -425,8 +436,8 @@ impl Plan {
         }
     }
 
-    /// Adds faults that are slow to simulate, each to a few runs. Uses a separate generator, so that the other runs are
-    /// unchanged.
+    /// Adds the faults that are slow to simulate. Each is enabled in only a few runs. A separate random generator
+    /// chooses them, so that the other runs are unchanged.
     fn add_rare_faults(&mut self) {
         let mut random = Random::new(self.seed ^ 0x2a2e);
         self.has_real_files = self.cuts_reconfigurations;
@@ -435,7 +446,8 @@ impl Plan {
         if random.one_in(2) && self.has_long_names {
             self.ending_step = 1000;
         }
-        // Slow installations need a stable leader: frequent leader changes could interrupt every one of them.
+        // Make snapshot installations slow only in runs with a stable leader. Frequent leader changes could interrupt
+        // every slow installation.
         let has_long_terms = self.epoch_txns_max == u32::MAX && !self.force_snapshot_sync;
         let install_time = random.between(2_500_000, 4_000_000);
         if random.one_in(24) && self.is_ensemble() && has_long_terms {

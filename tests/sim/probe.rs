@@ -2,9 +2,12 @@
 //! the checks can be strict. See [`Probe`] for the behaviors.
 //!
 //! The client runs on its server's machine, so its connection has socket buffers but no delay. The production
-//! [`BackPressure`] decides when the shard reads from the socket, with the calls in the same order as in
-//! `src/server/shard/serve.rs`. There is one difference. The real shard counts it as a heartbeat when a full socket
-//! accepts responses again. The simulated shard does not, because a real socket may take a long time to accept more.
+//! [`BackPressure`] decides when the shard reads from the socket. The simulated shard calls it in the same order as
+//! `src/server/shard/serve.rs` does.
+//!
+//! The two shards differ in one way. When a full socket accepts responses again, the real shard treats that as a
+//! heartbeat from the client. The simulated shard does not, because a real socket may take a long time to accept more
+//! responses.
 
 use std::collections::VecDeque;
 
@@ -25,7 +28,8 @@ use crate::world::World;
 /// The probe's connection. The network never uses this id.
 pub const STREAM: StreamId = StreamId::MAX;
 
-/// Each byte counts as this many, so that a few small frames reach the limits of the real server.
+/// The factor by which frame lengths are multiplied, so that a few small frames are enough to reach the limits of the
+/// real server.
 const SCALE: usize = 8 << 10;
 
 /// The capacity of the socket buffers for requests. A blocking client waits while the server has more than this many
@@ -35,7 +39,7 @@ const SOCKET_BYTES: usize = 2 << 20;
 /// The most requests that fit into the 8 MiB that the server reads ahead.
 const READ_AHEAD_REQUESTS: u64 = 55;
 
-/// The time between two turns of the client and of its connection's task.
+/// The interval at which the simulated client and its connection's task each get a turn.
 const TURN: u64 = 50_000;
 
 /// The two session timeouts that probes use. The longer one exceeds the worst delays of a healthy network.
@@ -52,7 +56,8 @@ pub struct Connection {
     shard: usize,
     session: SessionId,
     is_closed: bool,
-    /// Requests in the socket, and their size when the shard last looked.
+    /// `unread` holds the requests that are still in the socket. `unread_before` is their total size at the shard's
+    /// last check.
     unread: VecDeque<Vec<u8>>,
     unread_before: usize,
     read_ahead: VecDeque<Vec<u8>>,
@@ -116,7 +121,7 @@ impl Connection {
 
 /// Why a probe has ended early.
 enum Stop {
-    /// The server has closed the connection, which any change of its role does.
+    /// The server has closed the connection. This happens whenever the server's role changes.
     Closed,
     Violation(String),
 }
@@ -185,7 +190,7 @@ impl World {
     fn read_all(&mut self) -> Result<(), Stop> {
         let mut idle = 0;
         while !self.connection().pending.is_empty() {
-            // A client that reads gets its responses without delay.
+            // The client waits only if no response is ready. Responses that are ready are read without delay.
             if self.connection().unsent.is_empty() {
                 idle += TURN;
                 self.connection().ping();

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// Virtual microseconds, and a unique number that orders events of the same time.
+/// An event's simulated time in microseconds, and a unique number that breaks ties between events with the same time.
 type Key = (u64, u64);
 
 pub struct Queue<T> {

@@ -1,4 +1,5 @@
-//! One run. Checks safety under faults, then progress after healing, then that all servers have the same state.
+//! One run of the simulator. It first checks safety while faults occur. After the faults are healed, it checks that
+//! clients make progress. Finally it checks that all servers have the same state.
 
 use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -18,8 +19,8 @@ use crate::world::{Figures, World};
 const PROGRESS_WITHIN: u64 = 60_000_000;
 /// The number of writes that every client must complete in that time.
 const PROGRESS_WRITES: u64 = 3;
-/// The number of writes that every client must complete if some disks are full. These writes need more space than the
-/// logs on those disks have reserved.
+/// The number of writes that every client must complete if some disks are full. The number is high so that the writes
+/// exceed the space that the logs have already reserved on those disks.
 const PROGRESS_WRITES_FULL: u64 = 60;
 
 /// The most records that a server may log without a snapshot, as a multiple of the snapshot interval. It is above 1
@@ -85,11 +86,13 @@ fn phases(world: &mut World) {
     if world.violation.is_some() {
         return;
     }
-    // Progress with a quorum. Half of the runs heal only a minimal quorum.
+    // Next, check that the ensemble makes progress once it has a quorum. Half of the runs heal only as many servers as
+    // a quorum needs.
     let is_member = |server: &usize| world.ledger.configuration().is_participant(server_id(*server));
     let mut quorum: Vec<usize> = (0..world.servers.len()).filter(is_member).collect();
     let majority = quorum.len() / 2 + 1;
-    // Servers that may have lost writes can run too, but only those with a valid history count for the quorum.
+    // A server that may have lost writes can be in `quorum` too, but only servers with a valid history count towards
+    // the majority.
     let healthy = |world: &World, quorum: &[usize]| quorum.iter().filter(|server| world.has_history(**server)).count();
     if world.random.one_in(2) && world.is_agreed() {
         while healthy(world, &quorum) > majority {
@@ -101,11 +104,13 @@ fn phases(world: &mut World) {
     if world.plan.cuts_reconfigurations && !needs_all {
         quorum = world.sufficient_servers();
     } else if !world.is_agreed() || needs_all {
-        // Heal all servers. One without a valid history needs all the others, or a leader elected without it. One that
-        // does not know the active configuration may need former members.
+        // Heal all servers, for two reasons. A server without a valid history can only rejoin if all the others run, or
+        // if they elect a leader without its vote. A server that does not know the active configuration may need former
+        // members.
         quorum = (0..world.servers.len()).collect();
     }
-    // Servers that the quorum does not need may have full disks. One of them may be the leader.
+    // The healed servers may outnumber a majority. In that case, the surplus servers may have full disks, and the
+    // leader may be among them.
     let mut full = Vec::new();
     if world.plan.keeps_full && world.is_agreed() && !world.plan.cuts_reconfigurations && !needs_all {
         let leader = world.servers.iter().position(|server| server.standing() == Some(Standing::Leading));
@@ -145,9 +150,10 @@ fn phases(world: &mut World) {
     world.check(apache::join_leader(world));
 }
 
-/// Whether `servers` are no longer enough to make progress, because of a reconfiguration. A client may have requested
-/// one just before the other servers went down. If it was committed, the new configuration may need other servers (seed
-/// 823332). If it is only proposed, commits and elections need a quorum of both configurations (seed 122282).
+/// Whether a reconfiguration keeps `servers` from making progress on their own. A client may have requested the
+/// reconfiguration just before the other servers went down. If it was committed, the new configuration may need servers
+/// that are down (seed 823332). If it was only proposed, commits and elections need quorums of both the old and the new
+/// configuration (seed 122282).
 fn asks_for_more(world: &World, servers: &[usize]) -> bool {
     !world.is_enough(servers)
 }
@@ -164,8 +170,8 @@ fn run_with_fast_links(world: &mut World, is_done: impl Fn(&World) -> bool) -> b
     is_done
 }
 
-/// Checks that the healed servers all commit or all discard a configuration that was proposed when the servers went
-/// down.
+/// Checks that the healed `servers` agree on a configuration that was proposed, but not yet committed, when the servers
+/// went down. Either all of them commit it, or all of them discard it.
 fn must_settle(world: &mut World, servers: &[usize]) {
     if world.violation.is_some() || !world.plan.cuts_reconfigurations || asks_for_more(world, servers) {
         return;
@@ -196,7 +202,8 @@ fn must_progress(world: &mut World, what: &str, writes: u64, is_owed: impl Fn(&W
     }
 }
 
-/// Checks that all servers join while the clients keep writing, although installing a snapshot takes long.
+/// Checks that all servers join the ensemble while the clients keep writing. Applies only to runs in which installing a
+/// snapshot is slow.
 fn must_join(world: &mut World) {
     if world.violation.is_some() || world.plan.install_time == 0 {
         return;
@@ -213,8 +220,8 @@ fn must_agree(world: &mut World) {
         return;
     }
     world.clients.iter_mut().for_each(|client| client.is_retired = true);
-    // A server that received a snapshot is at the start of the epoch. It is up to date if the epoch has no writes (seed
-    // 10361).
+    // A server that received a snapshot can be at the first zxid of the epoch (counter 0), which is greater than the
+    // last committed zxid. If the epoch has no writes, such a server also counts as up to date (seed 10361).
     let is_at_end = |zxid: Zxid, last: Zxid| zxid == last || zxid.counter() == 0 && zxid > last;
     let is_settled = |world: &World| {
         world.clients.iter().all(|client| client.is_quiet() || !client.is_open())
@@ -242,7 +249,8 @@ fn must_agree(world: &mut World) {
         // Every server must take snapshots. Otherwise its log could never be purged, and recovery would take ever
         // longer.
         let (logged, usual) = (process.logged_since_snapshot, world.plan.snapshot_txns_max);
-        // Allow extra records: a new member logs the leader's history at once, and snapshots only at the next write.
+        // Allow extra records. A new member logs the leader's history all at once, and does not take a snapshot until
+        // the next write.
         let besides = LOGS_BESIDES + world.plan.history_max as u64;
         let version = process.shards[0].version.clone();
         if logged > LOGS_MAX * usual + besides {
@@ -252,8 +260,8 @@ fn must_agree(world: &mut World) {
         }
         let verdict = world.ledger.compare_tree(server, &version);
         world.check(verdict);
-        // The model has checked the ephemerals znode by znode. Check by session too: no ended session may own
-        // ephemerals.
+        // The comparison with the model has checked each ephemeral znode. Also check the list of sessions that own
+        // ephemerals: none of these sessions may have ended.
         for session in version.ephemeral_sessions() {
             if !world.ledger.model.is_live(session) {
                 world.check(Err(format!("server {server} has ephemerals of session {session}, which is dead")));

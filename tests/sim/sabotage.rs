@@ -1,15 +1,16 @@
-//! Deliberate bugs ([`Sabotage`]). All are outside the production code, and model a faulty shell, disk or network.
+//! Deliberate bugs ([`Sabotage`]). They are all injected outside the production code. Each models a fault in the disk,
+//! the network or the event loop that drives the state machines.
 //!
 //! - ACK before sync: the replica is told that a batch is durable as soon as it submits the batch.
 //! - currentEpoch before history: while a member synchronizes, its records are reported as durable but reach the disk
 //!   later. Its epochs reach the disk at once.
-//! - commit without quorum: the followers' acknowledgements are forged for each batch of a leader.
+//! - commit without quorum: for each batch that a leader proposes, the simulator forges the followers' acknowledgments.
 //! - skipped TRUNC: the replica gets the truncated state, but the log on disk stays unchanged.
 //! - a lost ephemeral: when a session ends, one member receives the list of its ephemerals with one path missing.
 //! - an event after the response: shards send watch events last (see [`crate::shard`]).
 //! - an unsaved configuration: a failed write of the configuration files is reported as successful (see
 //!   [`crate::files`]).
-//! - a wiped server votes: every empty server is told that it is new.
+//! - a wiped server that votes: every empty server is told that it is new.
 //! - a forgotten origin: a formerly standalone server is told that its data is from the first epoch.
 //!   All servers also get the same history id. Different ids would let that server notice that its data is not the
 //!   leader's.
@@ -34,7 +35,7 @@ impl World {
         self.plan.sabotage == Some(sabotage)
     }
 
-    /// Reports a synchronizing member's batch as durable, but writes it only later.
+    /// Tells the replica of a synchronizing member that `batch` is durable, but delays the actual write.
     pub fn withhold(&mut self, server: usize, batch: Batch) {
         let life = self.servers[server].life;
         let last = batch.last();
@@ -99,7 +100,8 @@ impl World {
             let data = shorter.map(Into::into).or_else(|| packet.data.clone());
             QuorumPacket { data, ..packet }.encode(&mut out);
         }
-        // A snapshot is not a packet, and stays unchanged.
+        // If the input does not consist of whole packets, return it unchanged. This happens with the bytes of a
+        // snapshot.
         if out.len() <= bytes.len() && reader.take_rest().is_empty() { out } else { bytes }
     }
 }
@@ -132,7 +134,7 @@ fn truncated(
     let mut core = LogCore::open(disk, storage, &recovered.log, 1)?;
     core.handle(Command::Truncate { to });
     let mut done = Vec::new();
-    // A truncation takes only a few operations.
+    // The loop limit is generous, because a truncation takes only a few disk operations.
     for _ in 0..10_000 {
         while core.step(disk) {}
         while let Some(report) = core.poll_report() {

@@ -57,8 +57,8 @@ const SNAPSHOTS_RETAINED: usize = 3;
 
 /// The replica reserves this much log space for creating and closing sessions. Simulated segments are far smaller, so
 /// the reserve would leave no space for other writes. The simulator therefore adds this amount to the space that it
-/// reports to the replica. A record that then does not fit simply waits in the log core, as a session's record would
-/// have to.
+/// reports to the replica. The replica may then admit a record that does not fit on the disk. That record simply waits
+/// in the log core, as a session's record would have to.
 pub const SESSION_RESERVE_BYTES: u64 = 4 << 20;
 
 /// How a process ends.
@@ -83,7 +83,7 @@ pub struct Server {
     pub is_rotten: bool,
     /// Its machine has power.
     pub is_powered: bool,
-    /// The operator is about to start it.
+    /// The operator is about to start the server.
     pub is_starting: bool,
     /// The server has served clients at least once.
     pub has_served: bool,
@@ -98,14 +98,15 @@ pub struct Server {
     pub log_copy: Option<(Zxid, BTreeMap<String, Vec<u8>>)>,
     /// The server has refused its leader, and the operator is about to discard its data.
     pub is_refusing: bool,
-    /// The operator does not restart it.
+    /// Whether the operator keeps the server down instead of restarting it.
     pub is_kept_down: bool,
     /// The factor by which its disk is slowed down.
     pub disk_slowness: u64,
     pub down_since: u64,
-    /// The configurations in its files: the committed one, and a newer proposed one. `None` before the first change.
+    /// The configurations in this server's files: the committed one, and a newer proposed one. `None` until the
+    /// configuration first changes.
     pub configurations: Option<Configurations>,
-    /// The real files, if the run has them.
+    /// A temporary folder with the server's zoo.cfg and dynamic files. `None` unless the run uses real files.
     pub folder: Option<Folder>,
 }
 
@@ -135,7 +136,7 @@ impl Server {
         }
     }
 
-    /// The server's current role, or `None` without a process.
+    /// The server's current role, or `None` if its process is not running.
     pub fn standing(&self) -> Option<Standing> {
         Some(self.process.as_ref()?.shards[0].standing)
     }
@@ -163,7 +164,7 @@ pub struct Process {
     is_log_due: bool,
     is_disk_due: bool,
     pub shards: Vec<Shard>,
-    /// Until when shards may answer clients.
+    /// The time until which the shards may answer clients.
     pub lease: Instant,
     pub shard_inboxes: Vec<VecDeque<ToShard>>,
     is_shard_due: Vec<bool>,
@@ -174,13 +175,14 @@ pub struct Process {
     /// Links that are waiting for a part of the log to be read.
     pub reading: BTreeSet<LinkId>,
     pub dials: BTreeMap<DialId, Option<StreamId>>,
-    /// Records that went to the log since the last snapshot.
+    /// The number of records that went to the log since the last snapshot.
     pub logged_since_snapshot: u64,
     /// Whether the log has reported that the disk is full.
     pub is_full: bool,
-    /// Whether the disk has ever been full. The process then no longer keeps history for learners.
+    /// Whether the disk has been full at any time since this process started. If so, the log records that were kept for
+    /// learners may have been purged.
     pub was_full: bool,
-    /// The zxid after which the log core was last told to keep all records.
+    /// The zxid in the latest `Command::Keep`. That command tells the log core to keep all records after this zxid.
     kept_after: Option<Zxid>,
     /// The records through this zxid may have been purged before the log core was told to keep them.
     pub purgeable_through: Zxid,
@@ -191,13 +193,13 @@ pub struct Process {
     /// The production code's store for configuration files. `None` unless the run has real files.
     pub config_store: Option<Arc<dyn ConfigStore>>,
     pub addresses: Option<Addresses>,
-    /// The state of the simulated disk hangs. `None` unless the run has them.
+    /// The state for simulating a disk that hangs. `None` if this run does not simulate hangs.
     hangs: Option<Hangs>,
-    /// The additional time that the next disk operation takes, because it belongs to an installation.
+    /// The extra delay of the next disk operation. It simulates the slow installation of a snapshot.
     install_time: u64,
 }
 
-/// Encodes a record that predates the run.
+/// Encodes a hand-made transaction record, such as one that is already in the log when the run starts.
 pub fn record(zxid: Zxid, op: OpCode, txn: Txn<'_>) -> Vec<u8> {
     let header = TxnHeader { session: SessionId(1), cxid: 0, zxid, time: WallTime(0), op };
     let mut bytes = Vec::new();
@@ -251,7 +253,8 @@ impl World {
         }
     }
 
-    /// Writes the initial content of all disks, if the ensemble has a past: one transaction of the first epoch.
+    /// Writes the transactions that are on the disks before the run starts. With `plan.grown`, only the formerly
+    /// standalone server has transactions. With `plan.past`, every disk gets one transaction of epoch 1.
     pub fn remember(&mut self) {
         if let Some(grown) = self.plan.grown {
             let records = (1..=grown.records).map(|counter| {
@@ -271,7 +274,7 @@ impl World {
         }
     }
 
-    /// Writes the initial content of one disk. A formerly standalone server has no epoch.
+    /// Writes the initial content of one server's disk. `epoch` is `None` if that server ran standalone before.
     fn write_past(&mut self, server: usize, records: &[(Zxid, Vec<u8>)], epoch: Option<Epoch>) {
         let mut disk = self.servers[server].device.clone();
         let empty = recovery::recover(&mut disk, &self.recovery_options(), &mut |_| {}).expect("an empty disk");
@@ -431,7 +434,7 @@ impl World {
         }
         let tick = self.plan.tick_ms as i32;
         let pipeline_options = pipeline::Options {
-            // Doubles request shorter timeouts than clients.
+            // A double (a second handle of a client's session) may request a shorter timeout than a normal client does.
             session_timeout_min_ms: if self.plan.doubles > 0 { 1 } else { 2 * tick },
             session_timeout_max_ms: 20 * tick,
             txn_bytes_max: RECORD_LEN_MAX - 4096,
@@ -470,8 +473,8 @@ impl World {
         Ok((core, Replica::join(options, ensemble, pipeline, epochs, history, now)))
     }
 
-    /// Whether the starting process derives session passwords from keys. In some runs half of the processes do not, as
-    /// if servers were switched to Apache ZooKeeper and back.
+    /// Whether the process that is about to start derives session passwords from keys. In some runs, about half of the
+    /// processes use no keys. This simulates servers that are switched to Apache ZooKeeper and back.
     fn uses_session_keys(&self, server: usize) -> bool {
         let seed = self.plan.seed ^ 0x5e55;
         let is_mixed = Random::new(seed).one_in(4);
@@ -596,7 +599,8 @@ impl World {
         self.at(period, Due::Tick { server, life });
     }
 
-    /// Runs a part of the production code that reports slow disks, if this run's disks hang.
+    /// Passes the server's `Hangs` to `watch`, which exercises the production code that reports slow disks. Does
+    /// nothing unless this run simulates hanging disks.
     fn watch_disk(&mut self, server: usize, watch: impl FnOnce(&mut Hangs, Instant) -> hangs::Verdict) {
         let own = &mut self.servers[server];
         let Some(hangs) = own.process.as_mut().and_then(|process| process.hangs.as_mut()) else { return };
@@ -650,7 +654,8 @@ impl World {
         let Some(process) = self.process(server) else { return };
         process.replica.settle(now);
         let actions: Vec<Action> = std::iter::from_fn(|| process.replica.poll_action()).collect();
-        // A turn may publish a record before logging it, so the ledger must learn the record's bytes first.
+        // A turn may publish a record before it appends the record to the log. So give the ledger the bytes of all
+        // appended records before performing any action.
         for action in &actions {
             if let Action::Log(Command::Append(batch)) = action {
                 for (zxid, bytes) in batch.iter() {
@@ -727,13 +732,14 @@ impl World {
         }
     }
 
-    /// Reports a command to the checkers and the sabotages, and passes it to the log core.
+    /// Shows a command to the checkers and applies any active sabotage (a deliberate bug). Then passes the command to
+    /// the log core, unless the sabotage intercepts it.
     fn observe_command(&mut self, server: usize, command: Command) {
         match command {
             Command::Append(batch) => {
                 self.note(10, batch.last().0 as u64);
-                // Do not count catch-up records: their number is unbounded, and the snapshot comes only with the next
-                // write.
+                // Do not count the records that a server logs while it catches up. There can be any number of them, and
+                // the server takes no snapshot until the next write.
                 let is_serving = self.servers[server].is_serving();
                 if let Some(process) = self.process(server).filter(|_| is_serving) {
                     process.logged_since_snapshot += u64::from(batch.records());
@@ -791,7 +797,7 @@ impl World {
         self.command(server, command);
     }
 
-    /// Records that a leader must keep the records after the zxid `after` for its learners.
+    /// Remembers that a leader must keep, for its learners, all records with a zxid greater than `after`.
     fn note_kept(&mut self, server: usize, after: Option<Zxid>) {
         let Server { process: Some(process), device, .. } = &mut self.servers[server] else { return };
         let before = std::mem::replace(&mut process.kept_after, after);
@@ -877,7 +883,7 @@ impl World {
         self.log_steps(server);
     }
 
-    /// Runs the log core until it has to wait for a completion, or pauses.
+    /// Runs the log core until it pauses or has to wait for a disk operation to complete.
     fn log_steps(&mut self, server: usize) {
         let now = self.servers[server].clock.instant(self.now);
         for steps in 0.. {
@@ -889,7 +895,8 @@ impl World {
             }
             let Some(process) = self.process(server) else { return };
             let core = process.core.as_mut().expect(CORE);
-            // Only runs with hangs tell the core the time, because that also makes it pace its background work.
+            // Tell the log core the time only if this run simulates hangs. A core that knows the time also paces its
+            // background work.
             if process.hangs.is_some() {
                 core.tell_time(now);
             }
@@ -908,7 +915,8 @@ impl World {
         self.wait_for_disk(server);
     }
 
-    /// Schedules the next completion, and the end of the log core's pause.
+    /// Schedules the completion of the next disk operation. If the log core is pausing, also schedules the end of that
+    /// pause.
     fn wait_for_disk(&mut self, server: usize) {
         let Server { life, disk_slowness, .. } = self.servers[server];
         let Some(process) = &mut self.servers[server].process else { return };
@@ -971,7 +979,8 @@ impl World {
                     self.note(13, through.0 as u64);
                 }
                 Report::Room { ref mut admit_through, full } => {
-                    // A full disk prevents snapshots, so count only the records logged afterwards (seed 324954).
+                    // A server cannot take snapshots while its disk is full. So count only the records that it logs
+                    // after the disk has space again (seed 324954).
                     if full || process.is_full {
                         process.logged_since_snapshot = 0;
                     }
@@ -1048,7 +1057,8 @@ impl World {
     fn disk_failed(&mut self, server: usize, error: &StorageError) {
         self.trace(|| format!("server {server}: {error}"));
         self.figures.disk_failures += 1;
-        // The kernel decides whether unsynced data survives.
+        // After a real disk failure, the kernel may keep or lose unsynced data. A kill simulates keeping the data, and
+        // a power cut simulates losing it.
         let crash = if self.random.one_in(2) { Crash::Kill } else { Crash::PowerCut };
         self.crash(server, crash);
     }

@@ -1,11 +1,12 @@
-//! A shard without sockets. It mirrors, call for call, how `src/server/shard` handles client frames and replica
-//! messages (`request.rs`, `handshake.rs`, `publish.rs`, and the ticker and `stand` in `mod.rs`). If you change the
-//! order of operations there or here, change it in both places.
+//! A shard without sockets. It handles client frames and replica messages with the same sequence of calls as
+//! `src/server/shard`. The corresponding code there is `request.rs`, `handshake.rs` and `publish.rs`, plus the ticker
+//! and the function `stand` in `mod.rs`. If you change the order of operations in one shard implementation, change it
+//! in the other too.
 //!
-//! It omits the parts that do not affect ordering: statistics, four-letter commands, authentication and limits on
-//! client input (but see [`crate::probe`]). It also omits `catch_up`, which processes the replica's messages before a
-//! response and only makes reads newer. The lease (`lease.rs`) is in
-//! [`World::take_frames`](crate::world::World::take_frames).
+//! The simulated shard omits the parts that do not affect ordering: statistics, four-letter commands, authentication
+//! and limits on client input (but see [`crate::probe`]). It also omits `catch_up`, which processes the replica's
+//! messages before the shard responds. That step only lets reads see a newer version of the tree. The lease
+//! (`lease.rs`) is simulated in [`World::take_frames`](crate::world::World::take_frames).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -42,7 +43,7 @@ enum Stage {
 enum Close {
     Arrives,
     WillBeLost,
-    /// One message was lost. The next one arrives.
+    /// One close message was lost. The next close message will reach the shard.
     WasLost,
 }
 
@@ -57,7 +58,7 @@ struct Connection {
     stage: Stage,
     session: SessionId,
     has_read_only: bool,
-    /// Its handshake is answered in this turn.
+    /// Whether the shard sends this connection's handshake response in the current turn.
     is_greeting: bool,
     identities: Arc<[Id<'static>]>,
     queue: VecDeque<Queued>,
@@ -108,13 +109,13 @@ pub struct Shard {
     pub tells_late: bool,
     /// For [`crate::plan::Sabotage::DeafShard`].
     pub is_deaf: bool,
-    /// Watch events that the sabotage delays.
+    /// The watch events that are held back while `tells_late` is set.
     late: Vec<(u32, Vec<u8>)>,
     /// The end of the lease, as far as this shard knows.
     pub lease: Instant,
-    /// The shard sends nothing until the lease is renewed.
+    /// Whether the shard holds back all output until the lease is renewed.
     pub is_silent: bool,
-    /// Clients' frames that wait for the lease to be renewed.
+    /// The frames from clients that the shard holds back until the lease is renewed.
     pub held: VecDeque<(StreamId, Vec<u8>)>,
 }
 
@@ -281,7 +282,8 @@ impl Shard {
         }));
     }
 
-    /// Handles a message from the replica. The simulator sends no queries, and handles stops at the process level.
+    /// Handles a message from the replica. Queries and `Stop` are ignored here: the simulator sends no queries, and it
+    /// stops a server at the process level.
     pub fn hear(&mut self, message: ToShard, now: Instant) {
         match message {
             ToShard::Published(published) => self.publish(&published),
@@ -297,7 +299,7 @@ impl Shard {
         for segment in &published.segments {
             self.take_segment(segment);
         }
-        // Only a sabotage fills this list.
+        // Send the delayed watch events. There are none unless the run injects the bug `Sabotage::EventAfterRead`.
         for (slot, frame) in std::mem::take(&mut self.late) {
             if let Some(connection) = self.connections.get_mut(&slot) {
                 connection.out.extend_from_slice(&frame);
@@ -344,7 +346,8 @@ impl Shard {
         match &reply.kind {
             ReplyKind::Opened { session, timeout_ms, password } => self.opened(id, *session, *timeout_ms, *password),
             ReplyKind::Refused => self.refused(id),
-            // Even the sabotage closes a connection with pending requests, or the client would mismatch responses.
+            // The `DeafShard` sabotage ignores a close only if the connection is idle. If a connection with pending
+            // requests stayed open, its client would match responses to the wrong requests.
             ReplyKind::Close if self.is_deaf && self.is_idle(id) => {}
             ReplyKind::Close => match self.connection(id).filter(|connection| connection.close == Close::WillBeLost) {
                 Some(connection) => connection.close = Close::WasLost,

@@ -76,7 +76,7 @@ pub enum Due {
         after: Zxid,
         through: Zxid,
     },
-    /// A piece from this side of a stream arrives at the other.
+    /// A piece (some bytes or a FIN) that `side` has sent arrives at the other side of the stream.
     Piece {
         stream: StreamId,
         side: usize,
@@ -96,7 +96,7 @@ pub enum Due {
     Fault,
     /// A fault is over.
     Mend(Mend),
-    /// Withheld batches are released ([`crate::sabotage`]).
+    /// Passes to the server's log the batches that [`crate::sabotage`] has held back.
     Release {
         server: usize,
         life: Life,
@@ -115,7 +115,7 @@ pub enum Mend {
     EmptyDisk {
         server: usize,
     },
-    /// A stopped server may have a file corrupted, and is then started.
+    /// Restarts a stopped server, possibly after corrupting one of its files.
     Rot {
         server: usize,
     },
@@ -195,10 +195,11 @@ pub struct Figures {
     pub refused: u64,
     pub truncations: u64,
     pub installs: u64,
-    /// Learners that were sent a part of the log from disk. The next field counts the failed reads.
+    /// `logs_sent` counts how often a leader read a part of its log from disk and sent it to a learner. `logs_unread`
+    /// counts how often such a read failed.
     pub logs_sent: u64,
     pub logs_unread: u64,
-    /// Leaders that were established.
+    /// The number of times that a server became the established leader.
     pub elections: u64,
     pub committed: u64,
     pub writes: u64,
@@ -206,15 +207,17 @@ pub struct Figures {
     pub sessions_lost: u64,
     /// Configurations that took effect, excluding the first.
     pub reconfigured: u64,
-    /// Restarts of a server that only the proposed configuration lists, in runs with real files.
+    /// The number of times that a joining server restarted. A joining server is in the proposed configuration but not
+    /// in the committed one. Only runs with real configuration files count these restarts.
     pub joiners_restarted: u64,
     /// Slow disk operations that servers have reported.
     pub hangs: u64,
-    /// Probes that ran to their end.
+    /// The number of probes (runs of a deliberately misbehaving client) that completed.
     pub probes: u64,
     /// Sessions that ended with more ephemerals than a record can list.
     pub long_ends: u64,
-    /// Requests checked for linearizability. The next field counts the znodes whose check hit the step limit.
+    /// The number of requests that were checked for linearizability. `undecided`, below, is the number of znodes whose
+    /// check hit the step limit.
     pub linear: u64,
     pub undecided: u64,
     /// Virtual microseconds.
@@ -258,7 +261,7 @@ pub struct World {
     moment: u64,
     queue: Queue<Due>,
     pub random: Random,
-    /// The generator that decides where reconfigurations are interrupted.
+    /// The random number generator that decides at which points a crash interrupts a reconfiguration.
     pub cuts: Random,
     pub servers: Vec<Server>,
     pub network: Network,
@@ -276,7 +279,8 @@ pub struct World {
     pub leaders: BTreeMap<Epoch, (usize, Life)>,
 }
 
-/// The limit of events at one instant. Exceeding it means that some timer is always due, so time would never advance.
+/// The maximum number of events at one instant of simulated time. More events than this mean that some timer is always
+/// due, so time would never advance.
 pub const STEPS_AT_ONCE_MAX: u32 = 1_000_000;
 
 impl World {
@@ -346,8 +350,8 @@ impl World {
     }
 
     /// Sets the time at which a server's pause ends. If that shortens the pause, the events that were postponed to the
-    /// old end move to the new one. Otherwise the process would handle new events while its timers are still suspended
-    /// (seed 40719).
+    /// old end move to the new end. If they stayed at the old end, the process would handle new events while its timers
+    /// are still suspended (seed 40719).
     pub fn pause_until(&mut self, server: usize, until: u64) {
         let before = std::mem::replace(&mut self.servers[server].paused_until, until);
         if until < before {
@@ -464,7 +468,8 @@ impl World {
             let delay = self.latency();
             return self.at(delay, Due::Closed { stream, side });
         }
-        // Do not split the bytes in a run with a sabotage, because a sabotage can only alter whole packets.
+        // If the run injects a deliberate bug (a sabotage), do not split the bytes. A sabotage can only alter whole
+        // packets.
         let is_cut =
             self.plan.sabotage.is_none() && !own.ends.iter().any(|end| matches!(end, End::Client(_) | End::Double(_)));
         let mut rest = &bytes[..];
@@ -577,7 +582,7 @@ impl World {
         own.is_open[side] = false;
         own.pipes[side].pieces.clear();
         let end = own.ends[side];
-        // The peer learns of the close when its next data finds no receiver.
+        // The other side is not told here. It learns of the close when it next sends data, which finds no receiver.
         self.network.tidy(stream);
         match end {
             End::Client(client) => {

@@ -1,4 +1,5 @@
-//! The formats of the responses, as Apache sends them (Debian's 3.8.0, and 3.9's sources where they differ).
+//! Tests that the responses have the same format as Apache's. The reference is Debian's ZooKeeper 3.8.0. Where 3.9
+//! differs, the reference is the source code of 3.9.
 
 use std::time::Duration;
 

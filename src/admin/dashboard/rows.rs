@@ -2,7 +2,7 @@
 
 use super::panel::Panel;
 
-/// Panels that stand side by side.
+/// A group of panels that the dashboard shows side by side.
 type Line = Vec<Panel>;
 
 const REQUESTS: &str = "zoo_request_duration_seconds";

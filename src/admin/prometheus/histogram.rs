@@ -23,7 +23,8 @@ pub(super) const ZERO_THRESHOLD: f64 = 1e-6;
 pub(super) struct Histogram {
     pub(super) count: u64,
     pub(super) sum: f64,
-    /// Each finite upper bound, with the number of values up to it.
+    /// The buckets of the classic histogram, without `+Inf`. Each pair is an upper bound and the number of values that
+    /// do not exceed that bound.
     pub(super) classic: [(f64, u64); CLASSIC_BOUNDS.len()],
     /// The number of values below [`ZERO_THRESHOLD`].
     pub(super) zero_count: u64,

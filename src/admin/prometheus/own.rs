@@ -27,7 +27,7 @@ const COUNTERS: &[(Counter, &str, &str)] = &[
 /// The data that a Prometheus scrape needs in addition to [`Status`].
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
-    /// `None` while the server is starting.
+    /// The server's role and counters, or `None` while the server is starting.
     pub progress: Option<Progress>,
     /// The values for the `process_*` metrics, or `None` if those metrics are disabled.
     pub process: Option<Process>,
@@ -83,7 +83,7 @@ pub struct Learner {
 pub struct Process {
     /// When the process started.
     pub started: WallTime,
-    /// User and system time of all its threads.
+    /// The CPU time of all threads of the process, in user and system mode together.
     pub cpu_time: Duration,
     /// The size of the process's virtual address space, in bytes.
     pub virtual_bytes: Option<u64>,

@@ -6,7 +6,7 @@ use std::fmt::{self, Write};
 
 use super::family::{Family, Kind, Series, Value};
 
-/// Prints the samples whose names are in `names`, or all families if `names` is empty.
+/// Formats the samples whose names are in `names`. If `names` is empty, formats all samples of all metric families.
 pub(super) fn encode(families: &[Family], names: &BTreeSet<String>) -> String {
     let (mut text, mut samples) = (String::new(), String::new());
     for family in families {

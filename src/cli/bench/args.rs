@@ -93,7 +93,7 @@ pub(super) enum Workload {
     Set,
     /// create requests, with a separate parent znode for each connection
     Create,
-    /// delete requests on the --keys znodes; once all are deleted, they are recreated, which is not measured
+    /// delete requests on the --keys znodes; once all are deleted, they are recreated outside the measurement
     Delete,
     /// exists requests on the keys
     Exists,
@@ -200,7 +200,7 @@ pub(super) struct LoadArgs {
     #[arg(long, value_name = "P", default_value_t = 10, value_parser = clap::value_parser!(u32).range(0..=100), help_heading = "Work")]
     pub(super) write_percent: u32,
 
-    /// For multi: setData operations per request.
+    /// For the multi workload: number of setData operations per request.
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000), help_heading = "Work")]
     pub(super) multi_ops: u32,
 

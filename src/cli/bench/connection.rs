@@ -41,7 +41,7 @@ pub(super) enum Op {
     Close,
     /// A session's lifecycle: connect, create an ephemeral znode, close.
     Session,
-    /// getData that sets a watch.
+    /// A `getData` request that sets a watch.
     Watch,
     /// The time from sending a setData until a watcher receives the event.
     Event,
@@ -116,8 +116,8 @@ pub(super) struct Connection {
     pub(super) input: Vec<u8>,
     output: Vec<u8>,
     written: usize,
-    /// The outstanding requests, in a ring buffer. The counters `sent` and `answered`, modulo the buffer's length, give
-    /// the indexes of the next free slot and of the oldest request.
+    /// A ring buffer of the outstanding requests. The next free slot is at index `sent`, and the oldest request is at
+    /// index `answered`, both modulo the buffer's length.
     slots: Box<[Slot]>,
     /// Maximum number of slots in use.
     outstanding_max: u64,

@@ -23,7 +23,8 @@ impl Control {
         Ok(Self { client: open_session(&builder)?, builder })
     }
 
-    /// Opens a new session if the connection is lost, because the old one may have expired during the run.
+    /// Returns the client. If its connection is lost, first opens a new session, because the old session may have
+    /// expired during the run.
     fn connected_client(&mut self) -> Result<&Client, String> {
         if !self.client.state().is_connected() {
             self.client = open_session(&self.builder)?;

@@ -18,9 +18,9 @@
 //! | [`report`] | HTML comparison of runs |
 //! | [`stages`] | stage latencies reported by the servers |
 //!
-//! The generator must not be the bottleneck, so a request needs no allocation, formatting or system call. The generator
-//! copies a pre-encoded request, fills in its numbers and records it in a ring buffer. A whole batch of requests costs
-//! one read, one write and one clock reading.
+//! The generator must not be the bottleneck, so it does no allocation, formatting or system call per request. It copies
+//! a pre-encoded request, fills in the numbers and records the request in a ring buffer. For a whole batch of requests,
+//! it reads the socket once, writes to it once and checks the clock once.
 
 mod args;
 mod churn;

@@ -127,7 +127,7 @@ impl Timeline {
         Some(moment)
     }
 
-    /// Returns all complete seconds in order, including those without responses.
+    /// Returns one `Moment` for each complete second, in order. Seconds without responses are included.
     pub(super) fn finish(mut self, seconds: u64) -> Vec<Moment> {
         for (number, (_, values)) in std::mem::take(&mut self.open) {
             self.moments.push(moment(number, &values));

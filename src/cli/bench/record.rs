@@ -29,7 +29,7 @@ pub(super) fn histogram() -> Histogram<u64> {
 pub(super) struct Second {
     /// The second of the measurement that this report covers, as an index.
     pub(super) number: u64,
-    /// Whether the second is complete. If not, another report for it may follow.
+    /// Whether this one-second interval is complete. If not, another report for the same interval may follow.
     pub(super) is_whole: bool,
     /// The latencies measured in this second, as pairs of a latency and the number of responses that had it.
     pub(super) values: Vec<(u64, u64)>,
@@ -67,7 +67,7 @@ pub(super) struct Recorder {
 /// Failure counters.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Faults {
-    /// Error responses by code.
+    /// The number of error responses for each error code.
     pub(super) errors: BTreeMap<i32, u64>,
     /// Responses that failed validation.
     pub(super) wrong: u64,
@@ -75,11 +75,11 @@ pub(super) struct Faults {
     pub(super) examples: Vec<String>,
     /// Connections that closed unexpectedly.
     pub(super) connections_lost: u64,
-    /// Attempts to connect that failed.
+    /// The number of failed connection attempts.
     pub(super) connections_refused: u64,
-    /// Sessions that expired before their client reconnected.
+    /// The number of sessions that expired before their client reconnected.
     pub(super) sessions_lost: u64,
-    /// Requests in flight when their connection closed. Their outcome is unknown.
+    /// The number of requests that were in flight when their connection closed. Their outcome is unknown.
     pub(super) requests_lost: u64,
     /// Requests that timed out.
     pub(super) unanswered: u64,
@@ -173,8 +173,8 @@ impl Recorder {
         now >= self.from && now < self.until
     }
 
-    /// Reports the results of the previous second once `now` is in a new one. Call this in every iteration of the event
-    /// loop.
+    /// If a new second has begun by `now`, reports the results of the second that has ended. Call this in every
+    /// iteration of the event loop.
     pub(super) fn turn(&mut self, now: u64) {
         if now < self.from {
             return;
@@ -207,7 +207,8 @@ impl Recorder {
         self.op(op).total.saturating_record(waited);
     }
 
-    /// Records how long after its scheduled time a request was sent, in a run with a fixed request rate.
+    /// Records the delay between the time for which a request was scheduled and the time when it was sent. Only runs
+    /// with a fixed request rate have such a schedule.
     pub(super) fn made_late(&mut self, late: u64, now: u64) {
         if self.measures(now) {
             self.lateness.get_or_insert_with(histogram).saturating_record(late);

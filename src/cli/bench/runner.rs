@@ -42,11 +42,12 @@ const FILES_SPARE: u64 = 100;
 const BATCH_OUTSTANDING: u32 = 4096;
 const BATCH_BYTES: u32 = 32 << 20;
 
-/// Errors that count as success. `THERE` is for creating znodes that may exist, and `GONE` is for removing znodes.
+/// These lists hold the error codes that count as success. `THERE` applies when creating znodes that may already exist,
+/// and `GONE` applies when removing znodes.
 const THERE: &[ErrorCode] = &[ErrorCode::NODE_EXISTS];
 const GONE: &[ErrorCode] = &[ErrorCode::NO_NODE];
-/// Like `GONE`, but also accepts a parent that is not empty. The ephemeral of a lost session remains until the session
-/// expires, and until then its parent cannot be deleted.
+/// Like `GONE`, but failing to remove a znode that still has children also counts as success. The ephemeral znode of a
+/// lost session remains until the session expires, and until then its parent cannot be deleted.
 const GONE_OR_IN_USE: &[ErrorCode] = &[ErrorCode::NO_NODE, ErrorCode::NOT_EMPTY];
 
 /// How long the closing of all sessions may take.
@@ -452,7 +453,8 @@ impl<'a> Runner<'a> {
             if left.is_zero() || self.stop.load(Ordering::Relaxed) {
                 break;
             }
-            // Accept existing znodes: if the previous round ran out of time, it did not delete all of them.
+            // Some of the znodes may still exist, so accept NODE_EXISTS. The previous round may have run out of time
+            // before it deleted them all.
             self.batch("creating znodes", Op::Create, &made, THERE, keys.into(), share(keys, args.threads))?;
             if self.stop.load(Ordering::Relaxed) {
                 break;
@@ -585,13 +587,13 @@ impl<'a> Runner<'a> {
     }
 }
 
-/// Partitions the numbers below `count` among the threads.
+/// Distributes the numbers `0..count` among the threads, round-robin.
 fn share(count: u32, threads: u32) -> impl Fn(&Worker, u32) -> Numbers {
     move |_, thread| Box::new((thread..count).step_by(threads as usize).map(|number| [number, 0]))
 }
 
-/// Partitions the keys among the threads like `share`. For each key of a thread, yields one `[key, child]` pair per
-/// child.
+/// Partitions the keys among the threads, as `share` does. A thread gets one `[key, child]` pair for every child of
+/// each of its keys.
 fn share_children(count: u32, children: u32, threads: u32) -> impl Fn(&Worker, u32) -> Numbers {
     move |_, thread| {
         let keys = (thread..count).step_by(threads as usize);
@@ -620,7 +622,7 @@ struct Measured {
     received_bytes: u64,
     /// Total measured time.
     nanoseconds: u64,
-    /// `cpu` is the CPU time that this process used during `wall_ns` nanoseconds of wall time.
+    /// The CPU time that this process used during `wall_ns` nanoseconds of wall time.
     cpu: Duration,
     wall_ns: u64,
 }
@@ -659,8 +661,8 @@ impl Measured {
 /// The result of one thread.
 type Brought = (Recorder, BTreeMap<Op, Histogram<u64>>);
 
-/// Runs each worker on its own thread, and `meanwhile` on the calling thread. The receiver passed to `meanwhile`
-/// disconnects when all workers have finished.
+/// Runs each worker on its own thread, and runs the closure `meanwhile` on the calling thread. The closure gets a
+/// channel receiver, which disconnects when all workers have finished.
 fn together<W: Work + Send>(
     workers: &mut [Worker],
     works: Vec<(W, Recorder)>,

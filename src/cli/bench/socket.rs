@@ -119,7 +119,7 @@ impl Read for Socket {
     }
 }
 
-/// Returns `WouldBlock` during the handshake and while earlier records are unsent.
+/// With TLS, `write` returns `WouldBlock` during the handshake, and while earlier TLS records are still unsent.
 impl Write for Socket {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let Some(tls) = &mut self.tls else { return self.stream.write(bytes) };

@@ -66,7 +66,8 @@ impl Template {
         self.frame.len()
     }
 
-    /// Appends a copy of the frame to `out`, and fills in `xid` and the placeholders for `numbers`.
+    /// Appends a copy of the frame to `out`. In the copy, sets the xid to `xid` and fills each placeholder with its
+    /// value from `numbers`.
     pub(super) fn put(&self, out: &mut Vec<u8>, xid: i32, numbers: &[u32]) {
         let start = out.len();
         out.extend_from_slice(&self.frame);
@@ -90,8 +91,8 @@ pub(super) fn digits(number: u32) -> [u8; DIGITS] {
     digits
 }
 
-/// The data that the benchmark stores in a znode. It starts with the key's nine-digit number, if the data is long
-/// enough for that. The rest is filled with letters.
+/// The data that the benchmark stores in a znode. The data starts with the key's nine-digit number, and the rest is
+/// letters. Data shorter than nine bytes has only letters.
 #[derive(Clone, Debug)]
 pub(super) struct Pattern {
     len: usize,

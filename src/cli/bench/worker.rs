@@ -35,8 +35,8 @@ const RETRY: u64 = 100_000_000;
 /// Timeout for opening a session, in nanoseconds.
 const OPEN_MAX: u64 = 20_000_000_000;
 
-/// How long the worker waits before it gives up, in nanoseconds. This limits the wait for responses after the last
-/// request, and the time without any open connection.
+/// How long the worker waits before it gives up, in nanoseconds. The limit applies to two waits: for the remaining
+/// responses after the last request, and for a connection while none is open.
 const PATIENCE: u64 = 30_000_000_000;
 
 /// Maximum concurrent connection attempts per thread, so that the server's accept queue does not overflow. Churn
@@ -120,14 +120,14 @@ pub(super) struct Plan<'a> {
 }
 
 impl<'a> Plan<'a> {
-    /// Runs until the work is done, and aborts on any connection failure.
+    /// A plan that runs until the work is done. Any connection failure aborts the run.
     pub(super) const fn strict(stop: &'a AtomicBool) -> Self {
         Self { until: u64::MAX, pace: None, stop, strict: true }
     }
 }
 
-/// A fixed request rate. Request number `k` of connection number `c` is due at `start + (c + k * connections) *
-/// interval`, where `connections` is the total number of connections.
+/// A schedule for sending requests at a fixed rate. On connection `c`, request `k` is due at `start + (c + k *
+/// connections) * interval_ns`, where `connections` is the total number of connections.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pace {
     pub(super) start: u64,
@@ -154,7 +154,7 @@ impl Pace {
 enum Lost {
     /// A socket error.
     Socket(std::io::Error),
-    /// The server closed it.
+    /// The server closed the connection.
     Closed,
     /// The server violated the protocol.
     Protocol(&'static str),
@@ -328,7 +328,7 @@ impl Worker {
         }
     }
 
-    /// Records the requests that were due but never sent.
+    /// Adds to `record` the requests that were due but never sent.
     fn count_never_made(&mut self, op: Op, pace: &Pace, end: u64, record: &mut Recorder) {
         self.collect_due(pace, end.saturating_sub(1), &mut Vec::new());
         for connection in &mut self.connections {
@@ -372,7 +372,7 @@ impl Worker {
         self.start(at, since, plan, record, now)
     }
 
-    /// Queues new requests on the connection with index `at` until it reaches its limits, and writes them to the
+    /// Queues as many new requests as the limits allow on the connection with index `at`. Writes these requests to the
     /// socket.
     fn fill<W: Work>(
         &mut self,
@@ -402,8 +402,8 @@ impl Worker {
                         connection.made += 1;
                         record.made_late(now.saturating_sub(since), now);
                     }
-                    // The run is ending, so send no new requests. Only workloads that keep opening and closing sessions
-                    // continue, to finish their open sessions.
+                    // The run is ending, so send no new requests. The exception is a churn workload, which keeps
+                    // opening and closing sessions. It must still finish the sessions that are open.
                     None if !self.issuing && !W::CHURNS => break,
                     None => {
                         if !work.next(connection, now) {
@@ -559,14 +559,16 @@ impl Worker {
         }
     }
 
-    /// Opens connections that are down, up to the limit of concurrent attempts.
+    /// Starts a new attempt for each connection that is down and due for a retry. At most `OPENING_MAX` attempts run at
+    /// a time.
     fn open_some(&mut self, plan: &Plan<'_>, record: &mut Recorder, now: u64) -> Result<(), String> {
         while self.opening < OPENING_MAX {
             let Some(at) = self.down.pop() else {
                 return Ok(());
             };
             if matches!(self.connections[at].state, State::Down { retry_at } if retry_at > now) {
-                // The list is ordered by retry time, so the others are not due either.
+                // `self.down` is ordered by retry time. This connection is not due for a retry yet, so the remaining
+                // ones are not due either.
                 self.down.push(at);
                 return Ok(());
             }

@@ -58,7 +58,8 @@ Examples:
 
 /// Interactive shell with zkCli's commands.
 ///
-/// Without a command, reads commands from the terminal or from standard input. `help` lists them.
+/// If no command is given, the shell reads commands from the terminal or from standard input. `help` lists the
+/// available commands.
 #[derive(Args, Clone, Debug, Default)]
 #[command(override_usage = "zoo-server shell [OPTIONS] [COMMAND [ARGUMENTS]...]", after_help = AFTER_HELP)]
 pub struct ShellArgs {

@@ -1,6 +1,7 @@
 //! The commands that contact the server, with zkCli's syntax, messages and behavior (Apache's package `cli`).
 //!
-//! Where zkCli exits with a stack trace, as for a non-numeric version, these commands fail with an error message.
+//! On some errors, such as a non-numeric version, zkCli exits with a stack trace. The commands here fail with an error
+//! message in those cases.
 
 use std::collections::VecDeque;
 

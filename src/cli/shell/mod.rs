@@ -52,7 +52,7 @@ use crate::client::Client;
 /// Maximum number of lines in the history file.
 const HISTORY_LINES_MAX: usize = 1000;
 
-/// How many lines `history` shows before the present one.
+/// How many earlier command lines the `history` command shows, in addition to the current line.
 const HISTORY_SHOWN: usize = 10;
 
 /// Prefix of the error for an unknown command.

@@ -1,7 +1,8 @@
 //! The shell's output. Two writers share it: the commands print their results, and the client's thread prints watch
 //! events.
 //!
-//! Answers and watch events go to standard output; notices and errors to standard error, so that they do not disturb scripts.
+//! Answers and watch events go to standard output. Notices and errors go to standard error, so that they do not disturb
+//! scripts.
 //!
 //! Output to a closed pipe is dropped, and the shell keeps running until its input ends.
 

@@ -16,8 +16,8 @@ pub(super) fn breadth_first(client: &Client, root: &str) -> Result<Vec<String>, 
     Ok(tree)
 }
 
-/// Visits `root` and its descendants. After a znode it visits all of that znode's children in order, and only then
-/// descends into each child. Skips znodes that are deleted during the traversal.
+/// Visits `root` and its descendants. All children of a znode are visited in order, before the traversal descends into
+/// any of them. Skips znodes that are deleted during the traversal.
 pub(super) fn depth_first(
     client: &Client,
     root: &str,

@@ -17,7 +17,8 @@ pub(super) fn free_name(parent: &Path, name: &str) -> PathBuf {
     names.find(|path| !path.exists()).expect("there is always another number")
 }
 
-/// If root owns `path`, changes its owner to that of `like`. Does nothing if the process may not change the owner.
+/// If the user root owns `path`, transfers `path` to the user and group that own the reference path `like`. Does
+/// nothing if the process lacks the permission to change the owner.
 pub(super) fn give(path: &Path, like: &Path) -> io::Result<()> {
     if fs::symlink_metadata(path)?.uid() != 0 {
         return Ok(());
@@ -86,8 +87,9 @@ impl NewFolders {
     }
 }
 
-/// Creates `folder`. If `version-2` is a symbolic link, the real folder is created next to that link's target, and
-/// `folder` becomes a link to it. This keeps the data on the device that the operator chose.
+/// Creates `folder`. If the `version-2` beside it is a symbolic link, this function creates the real folder next to
+/// that link's target. It then makes `folder` a link to the real folder. This keeps the data on the device that the
+/// operator chose.
 fn create_folder(folder: &Path) -> io::Result<()> {
     let place = folder.with_file_name(APACHE_FOLDER);
     if place.is_symlink() {
@@ -136,9 +138,9 @@ impl Target for NewFolders {
 
 /// Syncs the new folders and renames them to `version-2`. The old folders are kept under another name.
 ///
-/// Apache must not start from a partial export after a power cut. With a separate `dataLogDir`, the old snapshots are
-/// therefore moved away first, and the new snapshots are moved into place last. A power cut in between leaves a log
-/// without snapshots, and Apache refuses to start in that state.
+/// Apache must not start from a partial export after a power cut. So if `dataLogDir` is a separate folder, this
+/// function moves the old snapshots away first, and moves the new snapshots into place last. A power cut between these
+/// two steps leaves a log without snapshots, and Apache refuses to start in that state.
 pub(super) fn put_in_place(folders: &[PathBuf], last: Zxid) -> io::Result<()> {
     for folder in folders {
         let own = folder.with_file_name(FOLDER);
@@ -159,8 +161,9 @@ pub(super) fn put_in_place(folders: &[PathBuf], last: Zxid) -> io::Result<()> {
     }
     for (folder, place) in folders.iter().zip(&places).rev() {
         if place.exists() {
-            // Rename the new folder to `kept` before the swap, so that the old data ends up there. A direct swap would
-            // leave the old data in `version-2.new`, which the next export deletes.
+            // First give the new folder the name `kept`, then swap it with the old folder at `place`. The old data thus
+            // ends up in `kept`. Without the rename, the swap would leave the old data in `version-2.new`, which the
+            // next export deletes.
             let kept = free_name(place.parent().expect("path has a parent"), &old_name);
             fs::rename(folder, &kept)?;
             exchange(&kept, place)?;

@@ -147,7 +147,8 @@ impl Home {
         load(&Source::File(self.cfg()), &[], &Machine::with_cores([0])).unwrap()
     }
 
-    /// Simulates a start. Returns the active version, the proposed version and the files for further saves.
+    /// Simulates a server start. Returns the versions of the active and the proposed configuration, and the
+    /// `DynamicFiles` with which to save later configurations.
     fn start(&self) -> (i64, Option<i64>, DynamicFiles) {
         let quorum = self.load().quorum.unwrap();
         let files = DynamicFiles::new(

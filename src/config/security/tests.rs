@@ -222,7 +222,8 @@ fn unusable_tls_settings_are_rejected() {
     assert!(error(&[port, keys, trust, apart[0], apart[1]]).contains("none of the protocol versions"));
 }
 
-/// Apache's server also starts with each of these configurations. If SASL is required, it then rejects every client.
+/// This server starts with each of these configurations, as Apache's does. If SASL is required but has no users, the
+/// server rejects every client.
 #[test]
 fn sasl_without_users_starts_with_a_warning() {
     let locked_out = |more: &[(&str, &str)]| {

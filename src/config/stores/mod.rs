@@ -1,8 +1,8 @@
 //! Reads keys and certificates from JKS, PKCS#12 and PEM stores (Apache's `FileKeyStoreLoader`s).
 //!
 //! As in Apache's server, the store type is either configured or derived from the file extension. As in Java's loaders,
-//! a JKS store may also be in PKCS#12 format, and the other way around. This is needed because keytool in Java 9 and
-//! later writes PKCS#12 regardless of the file name.
+//! a store of type JKS may contain PKCS#12 data, and a store of type PKCS#12 may contain JKS data. This tolerance is
+//! needed because keytool in Java 9 and later writes PKCS#12 regardless of the file name.
 
 mod jks;
 mod pbe;

@@ -116,8 +116,8 @@ impl Bags {
         Ok(())
     }
 
-    /// Builds each key's certificate chain. The chain starts with the certificate that has the same id as the key,
-    /// followed by those of its issuers that are in the file.
+    /// Builds each key's certificate chain. The chain starts with the certificate that has the same id as the key. It
+    /// continues from issuer to issuer, as long as the file contains the issuer's certificate.
     fn into_store(mut self) -> Store {
         let mut store = Store::default();
         for key in std::mem::take(&mut self.keys) {

@@ -36,12 +36,13 @@ const PATIENCE_WAITS: u32 = 10;
 pub(super) struct Listening {
     /// Whether the ensemble is known to have data.
     knows_of_data: bool,
-    /// Whether another server's vote has shown a history that was written under an elected leader.
+    /// Whether a vote has shown that another server has a history. Only a history that was written under an elected
+    /// leader counts.
     has_heard_history: bool,
     /// The most recent vote received from each connected voter.
     heard: BTreeMap<ServerId, Vote>,
-    /// The time at which this server casts its vote without waiting any longer for the remaining voters. Set once a
-    /// quorum has answered and reported no data.
+    /// When this server stops waiting for the remaining voters and casts its vote. The time is set once a quorum has
+    /// answered and no answer shows ensemble data.
     pub(super) vote_at: Option<Instant>,
 }
 
@@ -51,8 +52,10 @@ fn shows_data(vote: &Vote, promised: Epoch) -> bool {
 }
 
 /// Whether this vote shows that the ensemble has a history, written under an elected leader. `promised` is this
-/// server's accepted epoch. A vote without transactions counts only if its epoch is later than `promised`. Otherwise it
-/// only shows that the first leader of a new ensemble failed before writing anything.
+/// server's accepted epoch.
+///
+/// A vote without transactions shows a history only if its epoch is later than `promised`. If the epoch is not later,
+/// the vote only shows that the first leader of a new ensemble failed before writing anything.
 fn has_history(vote: &Vote, promised: Epoch) -> bool {
     let is_begun = vote.peer_epoch > 0 && (vote.zxid > Zxid::ZERO || vote.peer_epoch > i64::from(promised.0));
     vote.zxid != LOST && (vote.zxid.epoch() > Epoch(0) || is_begun)
@@ -84,14 +87,14 @@ impl Election {
         self.pledge = None;
     }
 
-    /// Returns whether the election must restart after a configuration change. It must if this server has just gained
-    /// or lost the right to vote, and cannot prove that its history is complete. `had_vote` tells whether this server
-    /// was a voter before the change.
+    /// Returns whether the election must restart after a configuration change. A restart is needed if this server
+    /// cannot prove that its history is complete, and the change gave or took away its right to vote. `had_vote` tells
+    /// whether this server was a voter before the change.
     pub(super) fn vote_may_have_changed(&mut self, had_vote: bool) -> bool {
         let has_changed = self.is_unproven && self.is_voter() != had_vote;
         if has_changed {
-            // `knows_of_data` is true: a changed configuration shows that the ensemble has had a leader, so the
-            // ensemble is not new.
+            // Pass `true` for `knows_of_data`. The configuration has changed, so the ensemble has had a leader and is
+            // not new.
             self.begin_to_listen(true);
         }
         has_changed
@@ -137,11 +140,12 @@ impl Election {
         }
     }
 
-    /// Stops listening and starts to vote, if the answers so far meet a condition in the module documentation.
+    /// Ends the listening phase and starts to vote, if the other servers' answers so far allow it. The module
+    /// documentation lists the conditions.
     pub(super) fn may_vote(&mut self, now: Instant) {
         let Some(Listening { knows_of_data, has_heard_history, heard, vote_at }) = &self.listening else { return };
         let my_id = self.options.my_id;
-        // Ignore votes for this server: they date from before it lost its disk.
+        // Ignore votes that name this server as leader. They were cast before this server lost its disk.
         let answers = || {
             heard
                 .iter()
@@ -157,12 +161,13 @@ impl Election {
             self.listening.as_mut().expect("the server is listening").vote_at = due;
             return;
         }
-        // A vote with transactions of epoch 0 also counts as having data. A formerly standalone server then wins
-        // against servers without data.
+        // When choosing the best candidate, also count transactions of epoch 0 as data. A standalone server wrote them,
+        // and it must win against servers that have no data.
         let has_data = |vote: &Vote| shows_data(vote, promised) || vote.zxid > Zxid::ZERO;
         let best = answers().map(|(_, vote)| *vote).filter(has_data).max_by_key(Vote::rank);
         self.listening = None;
-        // If the best reported candidate beats this server's own history, never vote for a worse candidate.
+        // If the best reported candidate ranks above this server, record that candidate as the pledge. This server then
+        // never votes for a candidate that ranks below the pledge.
         let own = self.initial().rank();
         self.pledge = best.filter(|best| best.rank() > own);
         self.begin_round(now);

@@ -4,9 +4,10 @@
 //! reorder the messages of different peers, but each peer's messages stay in order, as with TCP. Links are cut for a
 //! while. Servers crash and restart with their durable state, and the first server may lose its data.
 //!
-//! Broadcast is simplified. A leader without a quorum of followers within [`PATIENCE_MS`] returns to looking, and so
-//! does a follower whose leader does not lead. A leader with a quorum establishes a new epoch, and its followers adopt
-//! its history and that epoch. As in ZAB, the leader rejects a follower with a newer history.
+//! The simulation uses a simplified model of ZAB. A leader returns to looking if it has no quorum of followers within
+//! [`PATIENCE_MS`]. A follower returns to looking if the server that it chose is not leading by then. A leader with a
+//! quorum establishes a new epoch, and its followers adopt its history and that epoch. As in ZAB, the leader rejects a
+//! follower with a newer history.
 //!
 //! The simulation checks three properties. First, an established leader's history is at least as new as any history
 //! that a quorum ever had. Second, the run ends with exactly one leader, which all other servers follow. Third, the
@@ -22,7 +23,8 @@ const FAULTS_MS: u64 = 20_000;
 /// it resends its vote.
 const END_MS: u64 = 150_000;
 const PATIENCE_MS: u64 = 1_500;
-/// More steps than any run takes. This detects a machine whose timer does not advance.
+/// A limit on the steps of a run, above what a correct run needs. It detects an election state machine whose timer does
+/// not advance.
 const STEPS_MAX: u64 = 1_000_000;
 /// How often a server checks that its leader still leads.
 const STEP_MS: u64 = 20;
@@ -54,9 +56,9 @@ struct Server {
     /// leader is established.
     outcome: Option<(Outcome, u64)>,
     established: bool,
-    /// `term` counts the elections that this server has finished. `joined` is the value of its leader's `term` when
-    /// this server joined. If the leader's `term` has changed since, the leader was elected again and has lost its
-    /// connections.
+    /// `term` is the number of elections that this server has finished. When this server joins a leader, it copies the
+    /// leader's `term` to `joined`. If the two values differ later, the leader has been elected again, and its earlier
+    /// connections are gone.
     term: u64,
     joined: u64,
     back_at: u64,

@@ -202,8 +202,8 @@ fn a_server_joins_a_later_round_and_reconsiders_its_own_vote() {
     let mut election = started(options(2, plain(5, 0)));
     election.handle(at(1), ServerId(3), &says(Looking, 3, 5, 1));
     sent(&mut election);
-    // Joining round 7 makes this server (server 2) drop its vote for server 3. Server 2 is a better candidate than
-    // server 1, so it votes for itself.
+    // Server 1 sends a vote for itself in round 7. This server (server 2) joins that round and drops its vote for
+    // server 3. Server 2 is a better candidate than server 1, so server 2 votes for itself.
     election.handle(at(2), ServerId(1), &says(Looking, 1, 5, 7));
     assert_eq!(election.round(), 7);
     assert_eq!(sent(&mut election), [1, 3, 4, 5].map(|to| (to, Looking, 2, 7)));
@@ -242,7 +242,8 @@ fn a_vote_of_an_earlier_round_is_answered_but_not_counted() {
 #[test]
 fn two_looking_servers_do_not_answer_each_other_forever() {
     let four = plain(4, 0);
-    // Server 4 is first an observer, and then a joining server that only its own configuration lists as a voter.
+    // The test has two cases. In the first, server 4 is an observer. In the second, it is joining, and only its own
+    // configuration lists it as a voter.
     for (id, own) in [(4, plain(3, 1)), (4, four)] {
         let mut servers = [looking(1), started(options(id, own))];
         servers[1].start(at(1), Zxid::new(Epoch(1), 5), Epoch(1));
@@ -394,7 +395,8 @@ fn a_server_that_has_decided_answers_looking_peers() {
     }
 }
 
-/// ZOOKEEPER-3109: a leader learns at once that a voter has left, and can limit its wait for a quorum.
+/// ZOOKEEPER-3109: when a voter starts looking for a new leader, the elected leader is notified at once. It can then
+/// limit how long it waits for a quorum.
 #[test]
 fn a_leader_is_notified_of_looking_voters_3109() {
     let mut election = looking(3);
@@ -851,8 +853,8 @@ fn an_empty_server_votes_when_a_quorum_reports_no_data() {
     }
 }
 
-/// The first leader of a new ensemble steps down before any write, while the third server is down. Its epoch is not
-/// evidence of lost data, so the listening server may vote.
+/// The first leader of a new ensemble steps down before any write, while the third server is down. That leader's epoch
+/// is not evidence of lost data. So server 1, which collects the other servers' votes before casting its own, may vote.
 #[test]
 fn a_leader_that_wrote_nothing_is_not_evidence_of_lost_data() {
     let mut election = Election::new(options(1, plain(3, 0)));

@@ -16,7 +16,8 @@ use crate::server::audit::AdminRecorder;
 use crate::wire::acl::Id;
 
 /// Whether a browser sends this request on behalf of a page from another site. The check uses `Sec-Fetch-Site`,
-/// `Origin` and `Referer`. Clients other than browsers send none of these headers, so they always pass.
+/// `Origin` and `Referer`. Clients other than browsers send none of these headers, so their requests never count as
+/// cross-site.
 pub(super) fn is_cross_site(headers: &HeaderMap) -> bool {
     if let Some(site) = headers.get("sec-fetch-site") {
         return site != "same-origin" && site != "none";

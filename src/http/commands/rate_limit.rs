@@ -1,5 +1,5 @@
-//! Rate limit for admin commands. A command cannot run twice concurrently, and runs at most once per
-//! `admin.rateLimiterIntervalInMS`.
+//! Limits how often an admin command may run. A command starts at most once per `admin.rateLimiterIntervalInMS`, and
+//! only after its previous run has ended.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -12,7 +12,8 @@ use crate::admin::command::Command;
 use crate::http::exchange::Response;
 use crate::time::Instant;
 
-/// When the last run started, and a reference count that shows whether its [`Permit`] still exists.
+/// The rate limit of one command. It stores the start time of the last run, and an `Arc` that it shares with that run's
+/// [`Permit`]. The reference count shows whether the permit still exists.
 #[derive(Default)]
 pub(super) struct RateLimit(Mutex<Option<(Instant, Arc<()>)>>);
 

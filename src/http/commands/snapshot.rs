@@ -1,4 +1,5 @@
-//! `snapshot`: sends the tree as one of Apache's snapshot files, or saves that file on the server.
+//! The `snapshot` command. It encodes the tree in Apache's snapshot format, and either sends the result to the client
+//! or saves it on the server.
 //!
 //! A worker thread encodes one version of the tree while the client reads it, so only a few slices are in memory.
 

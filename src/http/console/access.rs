@@ -106,7 +106,8 @@ fn connection_identities(context: &Context, peer: &Peer, request: &Request) -> R
     if !options.policy.may_browse {
         return Err(Failure::forbidden("DISABLED", "The tree browser is disabled by admin.console.browse=false."));
     }
-    // `origin::check` needs a status sample. If there is none, report why, instead of a misleading `UNKNOWN_HOST`.
+    // `origin::check` looks up this server's host names in the latest status sample. If no sample is available, fail
+    // here with the real reason. `origin::check` could only report a misleading `UNKNOWN_HOST`.
     lock(&context.console.history).latest()?;
     origin::check(context, request.headers())?;
     admit(options, &context.inspector()?.client_ports(), peer, is_proxied(request.headers()))

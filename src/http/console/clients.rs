@@ -25,7 +25,7 @@ use crate::watch::WatchCounts;
 /// How long the shards may take for a survey, which is a query for their sessions, connections or watches.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// After a survey, the next one must wait for this multiple of the finished survey's duration, but at most for
+/// Sets the pause between two surveys. The pause is this factor times the duration of the previous survey, but at most
 /// [`PAUSE_MAX`].
 const PAUSE_FACTOR: u32 = 10;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -103,8 +103,8 @@ fn watch_page(paging: &Paging, paths: BTreeMap<&str, WatchCounts>, is_partial: b
     page
 }
 
-/// Runs a survey, which collects a listing from the shards, and renders the result on a worker thread. Only one survey
-/// runs at a time, so this waits for earlier ones.
+/// Collects a listing from the shards (a survey), then renders the result on a worker thread. Only one survey runs at a
+/// time, so this function first waits for earlier surveys.
 async fn survey(
     context: &Context,
     survey: Survey,

@@ -1,4 +1,4 @@
-//! Changes znodes for the tree browser (`admin.console.write=true`).
+//! Executes the znode edits that a user makes in the tree browser (`admin.console.write=true`).
 //!
 //! For each edit, the console opens a short ZooKeeper session to this server over a Unix socket pair. The shard treats
 //! it as a client with the browser's address and the user's identities. ACLs, quotas, replication and the audit log

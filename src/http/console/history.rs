@@ -64,10 +64,12 @@ impl Range {
     }
 }
 
-/// The points of one `Range`. A track holds at most `length / step` points, and each point has at most 2 KiB.
+/// The data points of one time range (`Range`). Their number is at most the range's `length` divided by its `step`.
+/// Each point takes at most 2 KiB.
 #[derive(Default)]
 struct Track {
-    /// The sample that ended the newest point. The next point is computed as the difference from this sample.
+    /// The sample from which the next point is measured. Each point describes the interval between two samples, and
+    /// this sample is the end of the newest interval.
     baseline: Option<Arc<Sample>>,
     points: VecDeque<(Instant, Box<str>)>,
 }

@@ -1,7 +1,7 @@
 //! The web console: one self-contained page at `/`, and its JSON API below `/console/api/`.
 //!
 //! The status views need no login, because the admin commands show the same information. The tree browser shows znodes,
-//! so it treats its user as a ZooKeeper client that connects from the web browser's address.
+//! which ACLs protect. Its user is therefore treated as a ZooKeeper client that connects from the user's IP address.
 //!
 //! | file | purpose |
 //! |---|---|

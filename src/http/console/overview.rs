@@ -1,4 +1,5 @@
-//! The overview that the console's web page polls, and this server's report, which the consoles of other members poll.
+//! Builds two responses for the web console. The console's web page polls the overview. The consoles of other members
+//! poll this server's report.
 
 use std::time::Duration;
 
@@ -83,8 +84,8 @@ fn server(reading: &Reading) -> Value {
     })
 }
 
-/// Returns the state of each member. It starts the probes (status requests to other members) that are due, and combines
-/// their results.
+/// Returns the state of each member, based on the results of probes (status requests to other members). Also starts the
+/// probes that are due.
 async fn members(
     context: &Context,
     sample: &Sample,
@@ -112,7 +113,8 @@ async fn members(
         }
     };
     let _ = timeout(PROBE_WAIT, all_ended).await;
-    // Read this server's zxid after the probes. With an older zxid, this server would seem to lag behind the leader.
+    // Read this server's zxid only after the other members have been probed. If it were read earlier, this server would
+    // seem to lag behind the leader.
     let (probed, own) = (peers.results(), own_report(context, sample)?);
     Ok(Evidence { own: &own, probed: &probed, ..evidence }.members())
 }
@@ -148,8 +150,8 @@ fn own_report(context: &Context, sample: &Sample) -> Result<Report, Failure> {
     })
 }
 
-/// The problems that the health checks have found. States that the member's role already shows, such as an election,
-/// are left out.
+/// Returns the problems that the health checks have found. Omits any health state that is already clear from the
+/// member's role, such as a running election.
 fn warnings(health: Health) -> Vec<String> {
     use State::{DiskHanging, LeaderRefused, LeaseExpired, Stuck, Unresponsive};
     let is_abnormal = matches!(health.state, DiskHanging | LeaderRefused | LeaseExpired | Stuck | Unresponsive);

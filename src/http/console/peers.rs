@@ -23,8 +23,9 @@ const PROBE_PERIOD: Duration = Duration::from_millis(1800);
 /// The result of a probe is ignored once it is older than this.
 const RESULT_AGE_MAX: Duration = Duration::from_secs(15);
 
-/// How long to wait before connecting again to a member's election port that was found open. The member logs each such
-/// test as a connection that sent no vote, so frequent tests would clutter its log.
+/// The console tests a member's election port by connecting to it. If the port is open, the console waits this long
+/// before the next test. The member logs each test as a connection that sent no vote, so frequent tests would clutter
+/// its log.
 const KNOCK_PERIOD: Duration = Duration::from_secs(30);
 
 /// The ports of this server. Other members probably use the same ones.
@@ -152,7 +153,8 @@ async fn examine(id: ServerId, target: Target, previous: Finding) -> Finding {
         if is_other { Err(Miss::Unintelligible) } else { Ok(Finding::Answered(Box::new(report), endpoint)) }
     };
     let (admin, client) = (target.admin.map(Endpoint::Admin), target.client.clone().map(Endpoint::Client));
-    // The admin port reports more than `srvr`. If that port answered the last probe, use `srvr` only as a fallback.
+    // The admin port gives more information than the `srvr` command. If the admin port answered the last probe, ask it
+    // first, and send `srvr` only if that fails.
     let (by_admin, by_client) = match previous {
         Finding::Answered(_, Endpoint::Admin(_)) => match ask(admin).await {
             Ok(finding) => return finding,

@@ -71,8 +71,10 @@ async fn exchange(address: &HostPort, request: &str) -> Result<String, Miss> {
 }
 
 /// Resolves a host name on a new thread. If the lookup used one of the runtime's few workers, a dead name server would
-/// block the health checks. The lookup deliberately has no timeout, so that lookup threads cannot pile up. A probe
-/// waits until its lookup ends, and each member has only one probe at a time.
+/// block the health checks.
+///
+/// The lookup deliberately has no timeout. A probe therefore waits until its lookup ends. Since each member has only
+/// one probe at a time, lookup threads cannot pile up.
 async fn resolve(address: &HostPort) -> io::Result<Vec<SocketAddr>> {
     if let Ok(ip) = address.host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, address.port)]);

@@ -14,8 +14,8 @@ const TEXT_CHARS_MAX: usize = 80;
 
 const WARNINGS_MAX: usize = 4;
 
-/// A disk counts as nearly full if its free space is below both its size divided by `DISK_FREE_PART` and
-/// [`DISK_FREE_ENOUGH`] bytes.
+/// A disk counts as nearly full if its free space is below both of these limits: the disk's size divided by
+/// `DISK_FREE_PART`, and [`DISK_FREE_ENOUGH`] bytes.
 const DISK_FREE_PART: u64 = 10;
 const DISK_FREE_ENOUGH: u64 = 10 << 30;
 

@@ -50,7 +50,8 @@ async fn read(
     let (identities, options) = (access::authorize(context, peer, request)?, context.options.console.auth.clone());
     let has_lease = context.inspector()?.health().state != State::LeaseExpired;
     let reply = context.observe(TREE_ONLY, move |observation| {
-        // Refuse to read without a leader, because this server's copy of the ACLs may be outdated.
+        // If this server is not serving or its lease has expired, its copy of the ACLs may be outdated. Refuse the
+        // read.
         if !observation.is_serving || !has_lease {
             return Err(Failure::not_serving());
         }

@@ -1,5 +1,5 @@
-//! Tests that a follower that applies the leader's records gets the same state, watch events and responses as the
-//! leader, whatever the requests are.
+//! Tests of a follower that applies the leader's records. For any requests, it must produce the same state, watch
+//! events and responses as the leader.
 
 use super::random::{Dice, assert_same_tree};
 use super::*;
@@ -8,7 +8,7 @@ use crate::wire::multi::create2s_of;
 
 const MONO: Instant = Instant(0);
 
-/// A follower's pipeline, with a different hash seed.
+/// Creates a follower's pipeline. Its tree has a different hash seed than the leader's tree.
 fn follower(options: &Options) -> Pipeline {
     let tree = Tree::new(tree::Options { owners: options.owners(), hash_seed: 99, ..tree::Options::default() });
     let mut pipeline =
@@ -96,8 +96,8 @@ impl Servers {
         created.session
     }
 
-    /// Sends the same request to both servers, `bench` and `leader`. Each server has its own follower, which applies
-    /// the record that this server has logged. Then compares all results.
+    /// Sends the same request to both servers, `bench` and `leader`, and compares all results. Each server has its own
+    /// follower, which applies that server's log record.
     fn send(&mut self, op: OpCode, body: &[u8], counts: &mut Counts) {
         let session = self.bench.session;
         let bound_of_bench;
@@ -185,8 +185,8 @@ fn assert_bound_is_tight(op: OpCode, record: &[u8], bound: usize) {
         Ok(Txn::Multi(subs)) => subs.len(),
         Ok(_) => 1,
     };
-    // The bound need not be exact. It may allow for a sequence number, a TTL, identities or a duplicate ACL entry that
-    // the record does not contain.
+    // `bound` may exceed the record's length. It may include space for things that this record does not contain: a
+    // sequence number, a TTL, identities or a duplicate ACL entry.
     let slack = bound - record.len();
     assert!(ops == 0 || slack <= 4 + 80 * ops, "{op}: the bound is {slack} bytes too large");
 }
@@ -198,8 +198,8 @@ fn run(seed: u64, steps: usize, counts: &mut Counts) {
     let mut open = vec![(servers.bench.session, ONE)];
     let mut next_owner = 2;
     for _ in 0..steps {
-        // The leader logs some requests that the reference server (`bench`) does not log. Copy its zxid to keep the two
-        // in step.
+        // The leader logs some requests that the reference server (`bench`) does not log. Copy the leader's zxid to the
+        // reference server, so that the two stay in step.
         servers.bench.pipeline.zxid = servers.leader.zxid();
         if open.len() < 3 || dice.roll(100) == 0 {
             let owner = Owner(next_owner);
@@ -427,8 +427,8 @@ fn corrupted_records_are_rejected_or_applied_without_a_panic() {
             }
             let mut log = bench.send_bytes(op, &body).log;
             for _ in 0..dice.roll(3) {
-                // Do not corrupt the zxid's upper bytes: after a zxid far in the future, every record would be out of
-                // order.
+                // Do not corrupt the zxid (bytes 12 to 19). After a zxid far in the future, every later record would be
+                // out of order.
                 let at =
                     dice.pick(&[0, 8, 18, 19, 20, 28, 31]).max(dice.roll(1 + log.len() as u64 * 2) % (1 + log.len()));
                 if let Some(byte) = log.get_mut(at).filter(|_| !(12..20).contains(&at)) {

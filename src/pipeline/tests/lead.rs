@@ -122,8 +122,8 @@ fn learners_choose_the_ids_of_their_sessions() {
     assert_eq!(bench.pipeline.revalidate(MONO, chosen, 9000, LINK), Err(SessionError::Unknown), "session closed");
 }
 
-/// A learner may forward a second `createSession` for a session that has moved. The owner of that request is the
-/// placeholder `MOVED`, which is not a connection. The session must keep its real connection as its owner, because the
+/// A learner may forward a second `createSession` for a session that has moved. That request carries the placeholder
+/// `MOVED` as its owner, instead of a real connection. The placeholder must not become the session's owner, because the
 /// end of the session is reported to the owner.
 #[test]
 fn a_moved_session_always_has_a_connection() {
@@ -334,8 +334,8 @@ fn a_leader_that_steps_down_keeps_logged_transactions() {
     assert_eq!((bench.pipeline.zxid(), sessions_of(&bench.pipeline)), (last, vec![(other, 10_000)]));
     assert_eq!(bench.pipeline.sessions().owner(other), None);
     assert_eq!(bench.pipeline.sessions().timeout_ms(session), None);
-    // If a leader steps down before it has created any transaction, its zxid goes back to that of the last transaction.
-    // The zxid must not stay in the unused epoch, because the next leader's zxid may be from an older epoch.
+    // A leader begins epoch 9 and steps down without creating a transaction. Its zxid must go back to the zxid of the
+    // last transaction. If it stayed in the unused epoch 9, it could be higher than the next leader's zxid.
     bench.pipeline.begin_epoch(Epoch(9), MONO);
     bench.pipeline.step_down(MONO);
     assert_eq!(bench.pipeline.zxid(), last);

@@ -129,7 +129,8 @@ fn ephemeral_on_local_session() {
     let Txn::Multi(subs) = outcome.record().txn else { panic!("a multi") };
     assert_eq!(subs[1].txn, Txn::Error { err });
 
-    // The leader cannot tell that the session is local to a learner, so the learner determines the error.
+    // A learner's local session is unknown to the leader, which treats it as expired. The learner therefore chooses the
+    // error for its client.
     let mut learner = local(ensemble, false);
     let (to, reply) = route(&mut learner, OpCode::CREATE, &body);
     assert_eq!(to, Route::Forward { upgrade_ms: None, refused: Some(err) });

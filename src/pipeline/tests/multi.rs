@@ -97,7 +97,8 @@ fn a_failed_multi_leaves_no_trace() {
     assert_eq!(bench.create("/q-", 2).path(), "/q-0000000001");
     let record = outcome.record();
     let Txn::Multi(subs) = &record.txn else { panic!("{:?}", record.txn) };
-    // As in Apache, the record has the operations before the failure, and errors from there on.
+    // As in Apache, the record keeps the operations before the failed one. The failed operation and all later ones are
+    // recorded as errors.
     let ops: Vec<OpCode> = subs.iter().map(|sub| sub.op).collect();
     let error = OpCode::ERROR;
     assert_eq!(ops, [OpCode::CREATE, OpCode::SET_DATA, OpCode::CREATE, error, error, error]);

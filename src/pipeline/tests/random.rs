@@ -186,7 +186,7 @@ fn run(seed: u64, steps: usize) -> (usize, usize) {
     let mut dice = Dice::of_seed(seed);
     let mut bench = Bench::with(options.clone());
     bench.authenticate("bob:secret");
-    // Use another hash seed, because no log record may depend on it.
+    // Give the replica a different hash seed than the pipeline's tree, to check that no log record depends on the seed.
     let mut replica = Tree::new(tree::Options { owners: options.owners(), hash_seed: 99, ..tree::Options::default() });
     let mut sessions = BTreeMap::from([(bench.session, 10_000)]);
     let header = TxnHeader { session: bench.session, cxid: 0, zxid: Zxid(1), time: NOW, op: OpCode::CREATE_SESSION };

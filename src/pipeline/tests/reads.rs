@@ -1,4 +1,4 @@
-//! Reads (`FinalRequestProcessor`), `DataTree.setWatches` and watch events.
+//! Tests of read requests (Apache's `FinalRequestProcessor`), `DataTree.setWatches` and watch events.
 
 use super::*;
 use crate::wire::request::{PathKindRequest, SetWatchesRequest};
@@ -367,8 +367,8 @@ fn a_request_whose_long_watch_is_refused_fails() {
     let add = bench.send(OpCode::ADD_WATCH, |out| PathKindRequest { path: long(19).into(), kind: 1 }.encode(out));
     assert_eq!(add.err(), ErrorCode::BAD_ARGUMENTS);
 
-    // After a reconnect, one-shot watches on paths that are too long are not restored, but fire at once. The client
-    // then repeats its reads and receives the error.
+    // After a reconnect, the server does not restore a one-shot watch whose path is too long. It fires the watch at
+    // once. The client then repeats its read and receives the error for that path.
     let seen = bench.pipeline.zxid();
     let request = |persistent: Vec<Cow<'static, str>>| SetWatchesRequest {
         relative_zxid: seen,

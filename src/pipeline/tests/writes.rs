@@ -279,7 +279,7 @@ fn permissions_are_those_of_the_operation() {
             assert_eq!(run(&mut bench).err(), err, "{perms:?}");
         }
     }
-    // If the parent denies access, that error is returned even for a missing child.
+    // If the parent's ACL denies the deletion, the error is `NO_AUTH` even if the child does not exist.
     bench.create("/p", 0);
     bench.set_acl("/p", denied(Perms::DELETE), -1);
     assert_eq!(bench.delete("/p/none", -1).err(), ErrorCode::NO_AUTH);

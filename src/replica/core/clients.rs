@@ -8,10 +8,11 @@ use crate::replica::message::{Connect, ConnectionId, ToShard};
 use crate::session::{Owner, SessionError};
 use crate::time::Instant;
 
-/// Closes the connection if its client has seen a later zxid than this server has published, because the client would
-/// read older state here. Returns whether it closed the connection. `epoch_start` is the first zxid of the current
-/// epoch. A client whose last seen zxid is at most `epoch_start` is always accepted. Such a client has seen only writes
-/// of earlier epochs, and this server has all of those writes.
+/// Closes the connection if its client has seen a later zxid than this server has published. That client would read
+/// older state here. Returns whether the connection was closed.
+///
+/// `epoch_start` is the first zxid of the current epoch. A client whose last seen zxid is at most `epoch_start` is
+/// always accepted. Such a client has seen only writes of earlier epochs, and this server has all of those writes.
 pub(crate) fn close_if_ahead(core: &mut Core, connect: &Connect, epoch_start: Zxid) -> bool {
     let is_ahead = connect.last_zxid_seen > core.published().zxid().max(epoch_start);
     if is_ahead {
@@ -47,9 +48,11 @@ pub(crate) fn reply_reopened(core: &mut Core, connection: ConnectionId, session:
     }
 }
 
-/// Records client activity, which keeps the session alive. If the session has ended or moved, closes the connection,
-/// because the client would otherwise believe that it still has its ephemerals. The caller can keep the connection of
-/// an ended session open by returning true from `stays_open`, for example while its `closeSession` is unanswered.
+/// Notes that a client is active, which keeps its session alive. If the session has ended or moved, this function
+/// closes the connection. A client that stayed connected would believe that it still has its ephemerals.
+///
+/// The connection of an ended session stays open if `stays_open` returns true. The caller uses this, for example, while
+/// the client's `closeSession` is unanswered.
 pub(crate) fn touch(
     core: &mut Core,
     connection: ConnectionId,
@@ -71,7 +74,7 @@ pub(crate) fn tell_moved(core: &mut Core, connection: ConnectionId) {
 
 /// Closes the connection of an ended session, after its queued responses are sent. There are two exceptions. If the
 /// client is connected to another server, that server closes the connection when it applies the transaction. If the
-/// connection is `answered`, this function leaves it open, because its final response will close it.
+/// caller passes the connection as `answered`, this function leaves it open, because its final response will close it.
 pub(crate) fn close_ended(core: &mut Core, owner: Option<Owner>, answered: Option<ConnectionId>) {
     let Some(owner) = owner else { return };
     core.meter_mut().count_ended_session();
@@ -98,7 +101,8 @@ pub(crate) fn close_users_of_key(core: &mut Core) {
     }
 }
 
-/// The owner's connection, unless the owner is a learner.
+/// Returns the client connection that `owner` identifies. Returns `None` if the client is connected to a learner and
+/// not to this server.
 fn local_connection(owner: Owner) -> Option<ConnectionId> {
     owner.as_learner().is_none().then(|| ConnectionId::of(owner))
 }

@@ -1,11 +1,11 @@
-//! Accounts for log space. The log guarantees space in advance, so an append never fails for lack of it.
+//! Keeps track of log space. The log guarantees space in advance, so an append never fails for lack of space.
 
 /// Log space reserved for creating and closing sessions, so that clients can still connect and read on a full disk.
 pub(crate) const SESSION_RESERVE_BYTES: u64 = 4 << 20;
 
-/// The space that the log must guarantee in addition to the longest allowed record, regardless of the segment size.
-/// This extra space covers the session reserve, which ordinary writes may not use. Without the extra space, the longest
-/// record might never fit, and would block all later records.
+/// The log must guarantee space for the longest allowed record plus this many bytes, regardless of the segment size.
+/// The extra bytes cover the session reserve, which ordinary writes may not use. Without them, the longest record might
+/// never fit, and would block all later records.
 pub const LOG_ROOM_BESIDES_BYTES: u64 = SESSION_RESERVE_BYTES;
 
 /// Tracks how much space the log has guaranteed (`admit_through`) and how much of that space is used (`given`). Both
@@ -62,8 +62,8 @@ impl LogRoom {
         }
     }
 
-    /// Records that writes are now refused: the disk is full, and the current or the next write does not fit in the
-    /// log.
+    /// Marks the log as exhausted, which means that writes are refused. This happens when the disk is full and the
+    /// current or the next write does not fit in the log.
     pub(crate) fn mark_exhausted(&mut self) {
         if !std::mem::replace(&mut self.is_exhausted, true) {
             tracing::error!(

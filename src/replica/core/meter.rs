@@ -85,7 +85,8 @@ impl Meter {
         self.stats.reconfigurations += 1;
     }
 
-    /// Records how long a request waited before this learner picked it up. `handed` is when the shard sent the request.
+    /// Records how long a request waited between its shard and this learner's replica. `handed` is the time at which
+    /// the shard sent the request.
     pub(crate) fn record_forwarded(&mut self, now: Instant, handed: Instant) {
         self.forwarded += 1;
         self.stats.stages.record_n(Stage::Queue, now.since(handed), 1);
@@ -121,7 +122,7 @@ impl Meter {
         self.record_local(Milestone::Committed, now, made);
     }
 
-    /// Records the publication of a batch that this server created.
+    /// Updates the latency metrics when a batch that this server created is published.
     pub(super) fn record_applied(&mut self, now: Instant, made: &Moments) {
         self.record_local(Milestone::Applied, now, made);
     }

@@ -16,7 +16,8 @@ impl Moments {
         }
     }
 
-    /// For each timestamp, its age at `now` and the number of requests or records that arrived at that time.
+    /// Returns one pair per arrival time: the time elapsed until `now`, and the number of requests or records that
+    /// arrived then.
     pub(super) fn ages(&self, now: Instant) -> impl Iterator<Item = (Duration, u64)> {
         self.0.iter().map(move |(at, count)| (now.since(*at), *count))
     }

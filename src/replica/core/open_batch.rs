@@ -58,7 +58,7 @@ pub(super) struct Sealed {
     pub(super) segments: Vec<Segment>,
     /// Number of `sync` requests that wait for a quorum to confirm the leader.
     pub(super) unconfirmed_syncs: u32,
-    /// When the shards passed the batch's requests to the replica.
+    /// The times at which the shards passed the batch's requests to the replica.
     pub(super) handed: Moments,
     /// The times at which the batch's records were created.
     pub(super) made: Moments,
@@ -124,7 +124,7 @@ impl OpenBatch {
         Sink { log: &mut self.record, reply: &mut self.segment.frames, changes: &mut self.segment.changes }
     }
 
-    /// The record that the pipeline has just written to the buffers from `sink`.
+    /// Returns the log record that the pipeline has just written through `sink`.
     pub(crate) fn new_record(&self) -> &[u8] {
         &self.record
     }
@@ -144,8 +144,8 @@ impl OpenBatch {
         self.segment.has_transactions = true;
     }
 
-    /// Adds a pending `sync` request. The batch is not published until, for each such request, a quorum has confirmed
-    /// that this server still leads.
+    /// Adds a pending `sync` request. For each `sync` request in the batch, a quorum must confirm that this server
+    /// still leads. The batch is not published until all of them are confirmed.
     pub(crate) const fn await_sync(&mut self) {
         self.contents.unconfirmed_syncs += 1;
     }

@@ -7,11 +7,11 @@
 
 /// The limit for log growth between two snapshots, as a multiple of the last snapshot's size.
 const LOG_PER_SNAPSHOT: u64 = 2;
-/// The minimum, in bytes, for the log growth limit that is derived from the last snapshot's size. The threshold that
-/// triggers a snapshot is between half the limit and the full limit.
+/// `LOG_PER_SNAPSHOT` never lowers the limit for log growth below this many bytes, even if the last snapshot was small.
+/// A snapshot is triggered at a random point between half the limit and the full limit.
 const LOG_BYTES_MIN: u64 = 256 << 20;
 
-/// Counts what was logged since the last snapshot.
+/// Decides when a snapshot is due, based on the number of transactions and bytes logged since the last snapshot.
 #[derive(Debug)]
 pub(super) struct SnapshotTrigger {
     txns_max: u64,
@@ -28,9 +28,9 @@ pub(super) struct SnapshotTrigger {
 }
 
 impl SnapshotTrigger {
-    /// Creates a trigger that fires when the logged transactions reach a count limit or a byte limit. The limits are a
-    /// random 50% to 100% of `txns_max` and of `bytes_max`. The byte limit is lowered further if snapshots are small. A
-    /// `bytes_max` of 0 disables the byte limit.
+    /// Creates a trigger that fires when the number or the total size of the logged transactions exceeds a threshold.
+    /// The two thresholds are chosen at random, between 50% and 100% of `txns_max` and of `bytes_max`. The size
+    /// threshold can be lower if the last snapshot was small. A `bytes_max` of 0 disables the size threshold.
     pub(super) fn new(txns_max: u64, bytes_max: u64, seed: u64) -> Self {
         let mut trigger = Self {
             txns_max,
@@ -61,7 +61,7 @@ impl SnapshotTrigger {
         self.txns = self.txns_at + 1;
     }
 
-    /// Records the size of the snapshot that was just written.
+    /// Stores the size of the snapshot that was just written.
     pub(super) fn written(&mut self, snapshot_len: u64) {
         self.snapshot_len = snapshot_len;
     }

@@ -30,7 +30,8 @@ impl Snapshots {
         self.trigger.logged(records, bytes);
     }
 
-    /// Marks a snapshot as running if one is due. If this returns true, the caller must later write or cancel it.
+    /// If a snapshot is due, marks it as running and returns true. The caller must then write or cancel that snapshot
+    /// later.
     pub(super) fn claim_if_due(&mut self) -> bool {
         let is_due = self.trigger.is_due() && !self.is_running;
         if is_due {
@@ -60,10 +61,11 @@ impl Snapshots {
         self.trigger.written(len);
     }
 
-    /// Abandons a snapshot whose writing has not started, and makes the next snapshot due at once. If it were not
-    /// abandoned, the snapshot would stay marked as running and block all later ones. `is_uncommitted` tells whether a
-    /// snapshot is waiting for its batch to commit. The other kind of unstarted snapshot, which waits for the log to
-    /// become durable, is stored in `waiting`.
+    /// Abandons a snapshot whose writing has not started, and makes the next snapshot due at once. An unstarted
+    /// snapshot is already marked as running, so it would block all later ones if it were kept.
+    ///
+    /// An unstarted snapshot waits either for its batch to commit or for the log to become durable. In the first case,
+    /// the caller sets `is_uncommitted`. In the second case, the snapshot is stored in `waiting`.
     pub(super) fn abandon_unstarted(&mut self, is_uncommitted: bool) {
         if self.waiting.take().is_some() || is_uncommitted {
             self.is_running = false;

@@ -42,8 +42,8 @@ pub(crate) struct Core {
     actions: VecDeque<Action>,
 }
 
-/// Options for launching a batch, which closes the open batch and starts to write it. The server's current role
-/// supplies them.
+/// The options that the server's current role supplies when a batch is launched. To launch the open batch means to
+/// close it and start writing it.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Launch {
     /// Whether the server creates or forwards writes. The server takes snapshots only if this is true.
@@ -192,8 +192,9 @@ impl Core {
     }
 
     /// Prepares the open batch for a connection's next write. `after_read` says whether the client has queued reads
-    /// between its previous write and this one. Those reads must see the state between the two writes. So if the
-    /// batch's current segment holds the previous write, that segment ends here with its own tree version.
+    /// between its previous write and this one. Those reads must see the tree as it is between the two writes. So if
+    /// the batch's current segment holds the previous write, this function ends the segment and gives it its own tree
+    /// version.
     pub(crate) fn begin_write(&mut self, connection: ConnectionId, after_read: bool) {
         if after_read && self.open.segment_has_write_of(connection) {
             let version = self.cut_segment_version();
@@ -222,8 +223,9 @@ impl Core {
         if let Some(log) = log {
             self.append(log, batch.records);
         }
-        // A learner's batches hold no log records, but it still needs snapshots. Otherwise its log would grow forever.
-        // Only the newest version can become a snapshot, because a snapshot is saved with the current session list.
+        // Even a batch without log records can trigger a snapshot. A learner's batches never hold log records, and
+        // without snapshots its log would grow forever. Only the newest version can become a snapshot, because a
+        // snapshot is saved with the current session list.
         let is_snapshot = launch.takes_writes && newest == self.pipeline.view().zxid() && self.snapshots.claim_if_due();
         let sessions = is_snapshot.then(|| self.pipeline.sessions().iter().collect());
         self.queue.push(self.now.instant, batch, launch.awaits_configuration, sessions);
@@ -261,9 +263,9 @@ impl Core {
         self.log_durable = through;
     }
 
-    /// Marks the batches up to `through` as committed. On a standalone server this means that they are durable locally,
-    /// and in an ensemble that they are durable on a quorum. Calls `each` for every such batch, with the creation times
-    /// of its records and the time at which it was handed to the log.
+    /// Marks the batches up to `through` as committed. A committed batch is durable on a standalone server's own disk,
+    /// or on a quorum of an ensemble. Calls `each` for every newly committed batch. The arguments include the creation
+    /// times of the batch's records, and the time when the batch was handed to the log.
     pub(crate) fn commit(&mut self, through: Zxid, mut each: impl FnMut(&mut Meter, &Moments, Instant)) {
         self.queue.commit(through, |made, launched| each(&mut self.meter, made, launched));
     }
@@ -275,8 +277,8 @@ impl Core {
         }
     }
 
-    /// Releases the committed batches that are held back because they contain the response to a reconfiguration. They
-    /// can then be published. Returns whether there were any.
+    /// Releases the committed batches that are held back because they contain the response to a reconfiguration. These
+    /// batches can then be published. Returns whether any batch was held back.
     pub(crate) fn release_configuration(&mut self) -> bool {
         self.queue.release_configuration()
     }
@@ -295,9 +297,9 @@ impl Core {
         self.start_snapshot_if_logged();
     }
 
-    /// Closes the connections of the sessions that end in `segments`, without sending their pending responses. This is
-    /// used when the lease has expired: this server has not heard from its leader or quorum for too long. The rest of
-    /// the ensemble may then have closed those sessions long ago, so the responses could be stale.
+    /// Finds the sessions that end in `segments`, and closes their connections without sending the pending responses.
+    /// It is called when the lease has expired, which means that this server has not heard from its leader or quorum
+    /// for too long. The rest of the ensemble may have closed those sessions long ago, so the responses could be stale.
     fn turn_away_ended(&mut self, segments: &[Segment]) {
         for reply in segments.iter().flat_map(|segment| &segment.replies).flatten() {
             if matches!(reply.kind, ReplyKind::Close | ReplyKind::Last(_)) {
@@ -340,7 +342,7 @@ impl Core {
     }
 }
 
-/// Methods for when the server's role ends, or its log is truncated or replaced.
+/// Methods that handle the end of a role, and the truncation or replacement of the log.
 impl Core {
     /// Drops all responses that are not published yet.
     pub(crate) fn drop_batches(&mut self) {
@@ -352,8 +354,8 @@ impl Core {
     pub(crate) fn end_role(&mut self) {
         self.snapshots.abandon_unstarted(self.queue.has_snapshot());
         self.drop_batches();
-        // Do not roll back applied transactions, because they are also in the log. If the next leader lacks them, they
-        // will be truncated then.
+        // Do not roll back applied transactions, because they are also in the log. If the next leader lacks them, it
+        // will order a truncation.
         let head = self.pipeline.create_version();
         self.pipeline.committed(head.zxid());
         self.pipeline.rewind(&head, self.now.instant);

@@ -26,8 +26,9 @@ pub(super) fn discard_command(folders: &[PathBuf]) -> String {
     moves.collect::<Vec<_>>().join(" && ")
 }
 
-/// Builds a shell command that recovers the data which the leader's snapshot has replaced. The command copies the kept
-/// `*.replaced` files to a separate data folder. Returns the `dataDir` value for that folder, and the command.
+/// Builds a shell command that recovers this member's old data after the leader's snapshot has replaced it. The command
+/// copies the kept `*.replaced` files to a separate data folder. Returns the `dataDir` value for that folder, and the
+/// command.
 fn restore_command(folders: &[PathBuf]) -> Option<(PathBuf, String)> {
     let first = folders.first()?;
     let data_dir = first.parent()?.join("restored");
@@ -39,7 +40,8 @@ fn restore_command(folders: &[PathBuf]) -> Option<(PathBuf, String)> {
     Some((data_dir, command))
 }
 
-/// Logs that the leader's snapshot replaces this member's data, that the old files are kept, and how to inspect them.
+/// Warns the operator that the leader's snapshot replaces this member's data. The warning says that the old files are
+/// kept, and explains how to inspect them.
 pub(super) fn log_kept_files(folders: &[PathBuf]) {
     let Some((data_dir, command)) = restore_command(folders) else { return };
     tracing::warn!(

@@ -9,7 +9,7 @@ use super::options::MemberOptions;
 const EPOCH_PATIENCE_TICKS: u64 = 2;
 
 /// After this many consecutive failures to join a leader, the server waits for `DIAL_PAUSE` before it connects again.
-/// With further failures the pause doubles, at most `DIAL_DOUBLINGS_MAX` times. It never exceeds an eighth of
+/// Each further failure doubles the pause, at most `DIAL_DOUBLINGS_MAX` times. The pause never exceeds an eighth of
 /// `initLimit`.
 const FAILED_JOINS_FREE: u32 = 3;
 const DIAL_PAUSE: Duration = Duration::from_millis(16);
@@ -18,9 +18,9 @@ const DIAL_DOUBLINGS_MAX: u32 = 6;
 /// Counts failures since this member last served clients.
 #[derive(Default)]
 pub(crate) struct Backoff {
-    /// Elections that this member won, but after which it failed to establish an epoch.
+    /// How many times this member won an election but then failed to establish an epoch.
     failed_terms: u32,
-    /// Failed attempts to join a leader.
+    /// The number of failed attempts to join a leader.
     failed_joins: u32,
 }
 
@@ -42,10 +42,12 @@ impl Backoff {
         (EPOCH_PATIENCE_TICKS * u64::from(options.tick_ms)).saturating_mul(2_u64.saturating_pow(self.failed_terms))
     }
 
-    /// The backoff before connecting to a leader. A leader may disconnect a learner again and again. For example, an
-    /// Apache leader does so for its whole term if the learner has accepted a later epoch than the leader's. Without
-    /// backoff, the learner would retry a hundred times per second, flooding the leader and the log output. The first
-    /// retries are immediate, because the leader may still be starting.
+    /// Returns the backoff before connecting to a leader. The first retries are immediate, because the leader may still
+    /// be starting.
+    ///
+    /// Later retries need a backoff, because a leader may disconnect a learner again and again. For example, an Apache
+    /// leader does so for its whole term if the learner has accepted a later epoch than the leader's. Without backoff,
+    /// the learner would retry a hundred times per second, flooding the leader and the log output.
     pub(super) fn pause_before_dial(&self, options: &MemberOptions) -> Option<Duration> {
         let doublings = self.failed_joins.checked_sub(FAILED_JOINS_FREE)?.min(DIAL_DOUBLINGS_MAX);
         Some((DIAL_PAUSE * 2_u32.pow(doublings)).min(options.ticks(options.init_limit) / 8))

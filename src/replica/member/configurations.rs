@@ -31,8 +31,8 @@ impl Configurations {
         &self.active
     }
 
-    /// The proposed configuration, if one is newer than the active one (Apache's `.dynamic.next`). The ensemble may
-    /// already have committed it.
+    /// The proposed configuration (Apache's `.dynamic.next`), if it is newer than the active configuration. The
+    /// ensemble may already have committed the proposal without this server knowing.
     pub(super) const fn last_seen(&self) -> Option<&Arc<Membership>> {
         self.last_seen.as_ref()
     }
@@ -99,7 +99,8 @@ impl Configurations {
 
     pub(super) const fn complete_save(&mut self, is_saved: bool) {
         self.saving = self.saving.checked_sub(1).expect("a configuration save must be pending");
-        // Every save writes both configurations, so one successful save cancels earlier failures.
+        // Every save writes both the active and the proposed configuration. So after a successful save, earlier
+        // failures no longer matter.
         self.has_failed = !is_saved;
     }
 }

@@ -24,7 +24,8 @@ pub(crate) type Step = Result<(), StepDown>;
 pub(crate) struct StepDown {
     /// The reason for stepping down, which is shown in the log message.
     why: String,
-    /// A connection whose request was rejected because of the step down. It is closed after the change of role.
+    /// A connection whose request was rejected because the server is stepping down. The connection is closed after the
+    /// change of role.
     rejected: Option<ConnectionId>,
 }
 
@@ -37,13 +38,15 @@ impl StepDown {
         Self { rejected, ..self }
     }
 
-    /// Returns the reason for stepping down, and the connection to close because its request was rejected.
+    /// Returns the reason for stepping down. If a request was rejected, also returns its connection, which the caller
+    /// must close.
     pub(super) fn into_parts(self) -> (String, Option<ConnectionId>) {
         (self.why, self.rejected)
     }
 }
 
-/// The member's state that outlives a role. The current role borrows it while handling one event.
+/// The part of a member's state that is kept when its role changes. The current role borrows this state while it
+/// handles one event.
 pub(crate) struct Context<'a> {
     pub(super) core: &'a mut Core,
     pub(super) options: &'a MemberOptions,

@@ -32,7 +32,8 @@ enum Work {
 /// Whether a completed disk operation was requested in the member's latest role or in an earlier one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Requester {
-    /// No election has ended since the request. If the member leads or follows, its current role made the request.
+    /// No election has ended since the operation was requested. So if the member is now a leader or a follower, it
+    /// requested the operation in that same role.
     LatestRole,
     EarlierRole,
 }
@@ -110,7 +111,8 @@ impl Disk {
         requester
     }
 
-    /// Completes the oldest operation, which must be a truncation. `end` is the log's new end, if it was truncated.
+    /// Completes the oldest operation, which must be a truncation. `end` is the last zxid of the truncated log, or
+    /// `None` if the log could not be truncated.
     pub(super) fn complete_truncation(&mut self, end: Option<Zxid>) -> Requester {
         let (work, requester) = self.complete();
         let Work::Truncate { to } = work else {

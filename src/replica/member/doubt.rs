@@ -6,10 +6,10 @@
 //! that its history is *in doubt*, and then joins. While it has the mark, its acknowledgements count, but its vote
 //! counts neither in an election nor towards establishing an epoch.
 //!
-//! The member removes the mark when everything that the leader sent before UPTODATE is durable. It then has every write
-//! that it may have acknowledged before the disk loss. That includes uncommitted proposals of the current epoch, which
-//! the leader sends again before UPTODATE. The member needs them because the leader may still count its old
-//! acknowledgements of them.
+//! The member removes the mark when everything that the leader sent before UPTODATE is durable. The member then has
+//! every write that it may have acknowledged before the disk loss. These writes include the uncommitted proposals of
+//! the current epoch, which the leader sends again before UPTODATE. The member needs those proposals because the leader
+//! may still count the acknowledgments that the member sent before the loss.
 
 use super::context::Context;
 use super::options::MemberOptions;
@@ -34,8 +34,8 @@ fn has_past(vote: &Vote) -> bool {
     vote.peer_epoch > 0 || vote.zxid > Zxid::ZERO
 }
 
-/// Updates the in-doubt mark on disk before this member starts to lead or follow. A new leader removes its mark. An
-/// empty member saves the mark if the elected leader has data.
+/// Updates the in-doubt mark on disk before this member starts to lead or follow. If this member was elected leader, it
+/// removes the mark. If it has no data but the elected leader does, it saves the mark.
 pub(super) fn update_mark_after_election(cx: &mut Context<'_>, outcome: &Outcome) {
     let (is_leader, is_marked) = (outcome.leader == cx.options.my_id, cx.disk.epochs().in_doubt);
     if is_leader && is_marked {

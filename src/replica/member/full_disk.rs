@@ -1,7 +1,7 @@
 //! A leader with a full disk steps down, so that a member with free space can be elected.
 //!
-//! No timeout would remove such a leader: it stops proposing writes, but reads, pings and sessions keep working. The
-//! leader steps down only if its followers can form a quorum without it.
+//! The leader must step down by itself, because no timeout would remove it. Although it stops proposing writes, it
+//! keeps serving reads, pings and sessions. The leader steps down only if its followers can form a quorum without it.
 //!
 //! A voter with a full disk *abstains* (sits out elections) for a while after it stops leading or following. Otherwise
 //! it would often win the election, because it has the newest history or the highest id. It could also help to elect a
@@ -21,18 +21,19 @@ const PATIENCE_TICKS: u32 = 2;
 const PATIENCE_FACTOR: u32 = 4;
 const PATIENCE_TICKS_MAX: u32 = 512;
 
-/// The number of ticks for which a member first sits out elections (abstains). This lets the other members finish the
-/// election, but delays them only briefly if they need this member's vote. Each further abstention is twice as long,
-/// until the member serves clients again. The maximum is twice `initLimit`, because abstaining for longer would cost
-/// more time than voting. If the member votes and then cannot join, the elected leader waits for it for at most twice
-/// `initLimit`.
+/// The length, in ticks, of a member's first abstention (a period in which it sits out elections). The abstention lets
+/// the other members finish the election, but delays them only briefly if they need this member's vote. Each further
+/// abstention is twice as long, until the member serves clients again.
+///
+/// The maximum is twice `initLimit`. That is the longest time that an elected leader waits for a member that votes but
+/// then cannot join. A longer abstention would therefore cost more time than voting.
 const ABSTENTION_TICKS: u32 = 2;
 /// Minimum time to sit out an election, as a multiple of `finalizeWait`. Without this minimum, a short `tickTime` would
 /// let the member return while the election is still running. The member would then win if it has the highest id (seed
 /// 1019931 of the simulator).
 const ABSTENTION_ELECTIONS: u32 = 5;
 
-/// Ticks that a member stays out of the ensemble after running out of memory.
+/// The number of ticks for which a member stays out of the ensemble after running out of memory.
 const MEMORY_TICKS: u32 = 2;
 
 /// The backoff state of a member whose disk or memory is full.
@@ -60,9 +61,9 @@ impl FullDisk {
             self.since.get_or_insert(now);
         } else if self.since.take().is_some() {
             self.step_downs = 0;
-            // Rejoin elections only if the full log was the sole reason to sit them out. In other cases, the reported
-            // free space may be wrong. For example, after a failed snapshot installation, the reopened log reports
-            // space that it does not have (seed 875896 of the simulator).
+            // The log has space again. Rejoin elections early only if the full log was the sole reason to sit them out.
+            // If there was another reason, the reported free space may be wrong. For example, after a failed snapshot
+            // installation, the reopened log reports space that it does not have (seed 875896 of the simulator).
             if std::mem::take(&mut self.is_for_log) {
                 self.abstains_until = None;
             }
@@ -112,8 +113,8 @@ impl FullDisk {
         self.lacks_memory_until = Some(now + options.ticks(MEMORY_TICKS));
     }
 
-    /// Resets how long this server sits out elections to the initial duration. Call it when the server starts serving
-    /// clients, even if its disk is still full.
+    /// Resets the backoff, so that this server next sits out elections for only the initial duration. Call this when
+    /// the server starts serving clients, even if its disk is still full.
     pub(super) const fn note_serving(&mut self) {
         self.abstained = 0;
     }

@@ -10,8 +10,8 @@ pub(crate) struct Handover {
     /// The server to accept as leader without an election. It is set when a reconfiguration names the next leader, or
     /// when this server reconnects to its leader to request a snapshot.
     designated: Option<ServerId>,
-    /// Whether the next attempt to follow requests a snapshot. Set when the leader's records do not match the local
-    /// history.
+    /// Whether this server requests a snapshot the next time it tries to follow a leader. The flag is set when the
+    /// leader's records do not match the local history.
     wants_snapshot: bool,
     /// While leading, this server may learn that another member has already accepted an epoch from a different leader.
     /// This field holds the highest such epoch. The next time this server leads, it must choose a higher one.
@@ -45,7 +45,7 @@ impl Handover {
         std::mem::take(&mut self.wants_snapshot)
     }
 
-    /// The next epoch that this server starts as leader must be higher than this one.
+    /// The next time this server leads, it must choose an epoch that is higher than the returned epoch.
     pub(super) const fn promised_beyond(&self) -> Epoch {
         self.promised_beyond
     }
@@ -54,10 +54,11 @@ impl Handover {
         self.promised_beyond = self.promised_beyond.max(epoch);
     }
 
-    /// Records whether this member has voted for the winner of an election.
+    /// Remembers whether this member has voted for the winner of an election.
     pub(super) fn note_outcome(&mut self, outcome: &Outcome, my_id: ServerId) {
         let has_voted = outcome.supporters.contains(&my_id) && outcome.reported_epoch == Epoch(0);
-        // A learner that reconnects to request a snapshot has not voted again, so its earlier vote stands.
+        // A learner may reconnect to its leader to request a snapshot. It does not vote again in that case, so its
+        // earlier vote still counts.
         let has_returned = outcome.supporters.is_empty() && self.has_voted_for(outcome.leader);
         self.voted_for = (has_voted || has_returned).then_some(outcome.leader);
     }

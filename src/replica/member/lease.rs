@@ -1,9 +1,9 @@
 //! The lease: the deadline until which shards may answer clients without asking the replica.
 //!
-//! Every member has a lease, which its leader or its quorum renews with each ping. A member that was suspended
-//! (SIGSTOP, a migrated virtual machine) or partitioned may have been replaced, and its clients' sessions may have
-//! expired. Each shard checks the lease by its own clock. Once the lease has expired, the shard holds back its answers
-//! until the lease is renewed or the member steps down.
+//! Every member has a lease, which its leader or its quorum renews with each ping. A member may be partitioned or
+//! suspended (by SIGSTOP, or while its virtual machine migrates). Meanwhile it may be replaced, and its clients'
+//! sessions may expire. Each shard therefore checks the lease by its own clock. Once the lease has expired, the shard
+//! holds back its answers until the lease is renewed or the member steps down.
 
 use std::time::Duration;
 
@@ -21,9 +21,9 @@ pub(crate) struct Lease {
     gap_start: Option<Instant>,
 }
 
-/// A period of more than one tick in which this member has no lease, so its shards answer no client. A shorter period
-/// is ignored, because it cannot make a session expire: it only delays responses, and a client that waits for a
-/// response counts as active.
+/// A period of more than one tick in which this member has no lease, so its shards do not answer clients. A shorter
+/// period is ignored, because it cannot make a session expire. Such a short period only delays responses, and a client
+/// that waits for a response counts as active.
 pub(super) enum Gap {
     None,
     Open,
@@ -80,8 +80,8 @@ impl Lease {
         }
     }
 
-    /// Records the time of an event, and returns whether this process was suspended before it. A member has several
-    /// events per tick, so half a tick without an event means a suspension.
+    /// Stores the time of an event, and returns whether this process was suspended since the previous event. A running
+    /// member handles several events per tick, so a gap of more than half a tick means that it was suspended.
     pub(super) fn note_event(&mut self, now: Instant, options: &MemberOptions) -> bool {
         now.since(std::mem::replace(&mut self.last_event, now)).as_millis() > u128::from(options.tick_ms / 2)
     }

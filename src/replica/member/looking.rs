@@ -12,10 +12,10 @@ use crate::replica::core::{ClientRequest, Core, clients, request_of};
 use crate::replica::message::{Connect, Standing, Write};
 use crate::time::Instant;
 
-/// Minimum time without a leader before serving read-only clients, as in Apache.
+/// The minimum time that a member must be without a leader before it serves read-only clients, as in Apache.
 const READ_ONLY_PATIENCE_MIN: Duration = Duration::from_secs(2);
 
-/// Ticks after which a member that is withholding its vote logs which voters it has not heard from.
+/// A member that is withholding its vote waits this many ticks. It then logs the voters that it has not heard from.
 const WAIT_TICKS: u32 = 5;
 
 /// The state of a member in an election.
@@ -38,9 +38,9 @@ impl Looking {
             "a voting member must have applied its whole log and logged every applied record"
         );
         cx.stats.count_election();
-        // This server must have synchronized with the leader that created its last record, so vote with at least that
-        // record's epoch. With a lower epoch, a server with an older history could win. The winner would then learn
-        // from ACKEPOCH that this server is ahead.
+        // Vote with at least the epoch of the last record in the log. This is safe, because this server has
+        // synchronized with the leader that created that record. If the vote had a lower epoch, a server with an older
+        // history could win. The winner would learn only later, from ACKEPOCH, that this server is ahead.
         let current = epochs.current.max(log_end.epoch());
         if let Some(leader) = take_designated(cx) {
             cx.election.designate(leader, log_end, current);
@@ -82,7 +82,7 @@ impl Looking {
         core.announce(Standing::ReadOnly);
     }
 
-    /// Leaves read-only mode, if the server is in it. Its clients have to reconnect.
+    /// Ends read-only mode if it is active. The server's clients then have to reconnect.
     pub(super) fn end_read_only(&mut self, core: &mut Core) {
         if std::mem::take(&mut self.is_read_only) {
             core.drop_batches();
@@ -115,8 +115,9 @@ impl Looking {
     }
 }
 
-/// Takes the id of the server that was designated as the next leader. Returns `None` if there is no such server, if it
-/// is not a voter, or if it may not lead.
+/// Takes the id of the server that was designated as the next leader. Returns `None` if no server was designated, or if
+/// the designated server is not a voter. Also returns `None` if this server is the designated one and its history is in
+/// doubt.
 fn take_designated(cx: &mut Context<'_>) -> Option<ServerId> {
     let leader = cx.handover.take_designated()?;
     // A member whose history is in doubt does not lead, even if a leader designates it.
@@ -144,7 +145,7 @@ fn connect_read_only(core: &mut Core, connect: &Connect) {
     }
 }
 
-/// Rejects a write in read-only mode. Only closing a local session is allowed.
+/// Handles a write in read-only mode. Every write is rejected, except a request to close a local session.
 fn refuse_write(core: &mut Core, bodies: &[u8], write: &Write) {
     core.open_mut().note_handed(write.handed);
     let frame_start = core.open().frames_len();

@@ -57,7 +57,7 @@ pub struct EnsembleOptions {
     pub data_folders: Vec<PathBuf>,
 }
 
-/// Those [`EnsembleOptions`] that a running member needs and that never change.
+/// The part of [`EnsembleOptions`] that a running member needs. These values never change.
 pub(crate) struct MemberOptions {
     pub(super) my_id: ServerId,
     pub(super) change_rules: ChangeRules,

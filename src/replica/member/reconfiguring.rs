@@ -26,13 +26,13 @@ pub(super) fn is_same_leader(leader: ServerId, before: &Membership, after: &Memb
     before.members.get(&leader).is_none_or(|old| quorum(old) == quorum(new))
 }
 
-/// Answers the client that asked for a reconfiguration. Call it when this server and a quorum of the new configuration
-/// have saved that configuration. Only then is it safe to shut down the removed members, because the quorum can restart
-/// without them.
+/// Answers the client that asked for a reconfiguration. Call this once this server and a quorum of the new
+/// configuration have saved that configuration. From then on, the quorum can restart without the removed members. Only
+/// then is it safe to shut those members down.
 ///
-/// `leaves` holds the decision to step down, if there is one. Stepping down closes all connections, so an unsent
-/// response would be lost. If this call answers a client, it therefore keeps the decision in `leaves` for a later turn.
-/// Otherwise it returns the decision as an `Err`.
+/// `leaves` holds the decision to step down, if there is one. If this call answers no client, it returns that decision
+/// as an `Err`. If it answers a client, the decision stays in `leaves` until a later turn. Stepping down at once would
+/// close all connections before the response is sent.
 pub(super) fn answer_or_leave(cx: &mut Context<'_>, leaves: &mut Option<StepDown>) -> Step {
     let is_answered = cx.core.release_configuration();
     cx.publish_ready();
@@ -50,9 +50,9 @@ pub(super) fn write_config_znode(cx: &mut Context<'_>) {
     }
 }
 
-/// Call this after the tree has been loaded or replaced. If `/zookeeper/config` holds a newer configuration than this
-/// server's files, that configuration is recorded as proposed ("last seen"). In either case, the znode is set to the
-/// active configuration, for clients to read.
+/// Call this after the tree has been loaded or replaced. The znode `/zookeeper/config` may hold a newer configuration
+/// than this server's files. If so, this function records the newer configuration as proposed ("last seen"). In either
+/// case, the znode holds the active configuration afterwards, for clients to read.
 pub(super) fn reconcile_with_data(cx: &mut Context<'_>, source: DataSource) {
     let newer = newer_in_data(cx, source);
     write_config_znode(cx);
@@ -62,10 +62,12 @@ pub(super) fn reconcile_with_data(cx: &mut Context<'_>, source: DataSource) {
 }
 
 /// Returns the configuration in `/zookeeper/config` if it is newer than the one in this server's configuration files.
-/// That happens if the files were lost, replaced or not writable. The caller treats the result as proposed, because the
-/// log does not show whether it was committed. Returns `None` if the znode's server addresses show that the data was
-/// copied from another ensemble, because this server must not connect to that ensemble. This address check applies only
-/// to data from the disk, not to data from the leader.
+/// The znode can be newer if the files were lost, replaced or not writable. The caller treats the result as proposed,
+/// because the log does not show whether it was committed.
+///
+/// If `source` is the disk, the data may have been copied from another ensemble, to which this server must not connect.
+/// The function returns `None` if the server addresses in the znode indicate such a copy. It does not check the
+/// addresses in data from the leader.
 fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>> {
     let newest = cx.configurations.newest();
     let recovered = parse(cx.core.pipeline().view().znode(CONFIG_PATH)?.data()?)?;

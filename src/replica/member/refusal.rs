@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::time::Instant;
 
-/// Initial backoff after refusing a leader. It doubles up to `RETRY_MAX`, because the leader has to send a whole
-/// snapshot for each attempt.
+/// The initial backoff after this member has refused a leader. Each retry makes the leader send a whole snapshot, so
+/// the backoff doubles each time, up to `RETRY_MAX`.
 const RETRY_MIN: Duration = Duration::from_secs(60);
 const RETRY_MAX: Duration = Duration::from_secs(3600);
 
@@ -16,7 +16,7 @@ const RETRY_MAX: Duration = Duration::from_secs(3600);
 pub(crate) enum Refusal {
     #[default]
     None,
-    /// The member does not look for a leader.
+    /// The backoff is in progress. The member does not look for a leader before the time `until`.
     Waiting { until: Instant, wait: Duration },
     /// The backoff has ended. The member looks for a leader again, but does not vote.
     Retrying { wait: Duration },
@@ -27,7 +27,7 @@ impl Refusal {
         !matches!(self, Self::None)
     }
 
-    /// When this server resumes looking for a leader.
+    /// The time at which this server resumes looking for a leader. `None` if the server is not waiting.
     pub(super) const fn waits_until(self) -> Option<Instant> {
         match self {
             Self::Waiting { until, .. } => Some(until),

@@ -38,10 +38,12 @@ pub(super) fn take_truncated(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded) 
     }
 }
 
-/// Replaces the in-memory state, and returns the tree version to save as a snapshot. The new state's
-/// `/zookeeper/config` may hold a newer configuration than the active one. The snapshot must keep the newer one,
-/// because a server that cannot save its configuration files recovers it from there on restart. So this function
-/// creates the version first, and only then overwrites the znode with the active configuration.
+/// Replaces the in-memory state, and returns the tree version to save as a snapshot.
+///
+/// In the new state, `/zookeeper/config` may hold a configuration that is newer than the active one. The snapshot must
+/// keep this newer configuration: a server that cannot save its configuration files recovers the configuration from the
+/// snapshot on restart. So this function creates the version first, and only then overwrites the znode with the active
+/// configuration.
 fn replace_state(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded, source: DataSource) -> Version {
     let now = cx.now();
     cx.core.pipeline_mut().install(state.tree, state.sessions, zxid, now);

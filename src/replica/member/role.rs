@@ -7,7 +7,8 @@ use crate::replica::message::Standing;
 
 /// A member's current role, with the state that is dropped when the role ends.
 pub(crate) enum Role {
-    /// After startup or after leaving a role: waits for pending storage writes before starting an election.
+    /// The member waits for its pending storage writes before it starts an election. It has this role after startup,
+    /// and after it leaves any other role.
     Settling,
     /// In an election.
     Looking(Looking),

@@ -27,8 +27,9 @@ use crate::storage::epochs::Epochs;
 use crate::time::Instant;
 use crate::zab::{History, LearnerStatus};
 
-/// Maximum batches in flight. Further writes collect in the next, larger batch. A standalone server has only one batch
-/// in flight. A leader needs more, because reaching a quorum takes longer than a disk sync.
+/// The maximum number of batches in flight. At this limit, new writes wait in the next batch, which grows larger. A
+/// standalone server has only one batch in flight. A leader needs more, because reaching a quorum takes longer than a
+/// disk sync.
 const BATCHES_IN_FLIGHT_MAX: usize = 4;
 
 /// The state that an ensemble member needs in addition to the [`Core`].
@@ -112,8 +113,8 @@ impl Member {
         }
     }
 
-    /// Records the time of an event. If the process was suspended before this event, notifies the current role, because
-    /// the messages that arrive now may be old.
+    /// Stores the time of an event. If the process was suspended before this event, the messages that arrive now may be
+    /// old. In that case this function notifies the current role.
     pub(crate) fn note_time(&mut self, now: Instant) {
         if self.lease.note_event(now, &self.options) {
             match &mut self.role {
@@ -185,8 +186,8 @@ impl Member {
     /// Makes a learner that is out of memory leave the ensemble. It has no other way to stop its tree from growing,
     /// because it cannot reject committed writes.
     ///
-    /// The learner rejoins after a pause, because only the leader's transactions can delete znodes and free its memory.
-    /// It does not leave while receiving a snapshot, because installing the snapshot frees the old state.
+    /// The learner rejoins after a pause, because only the leader's transactions can delete znodes and so free memory.
+    /// A learner that is receiving a snapshot does not leave, because installing the snapshot frees the old state.
     pub(crate) fn handle_memory_exhausted(&mut self, core: &mut Core) {
         self.run(core, |role, cx| match role {
             Role::Following(following) if following.is_serving() => {
@@ -229,7 +230,8 @@ impl Member {
         // Read-only clients are served without a lease.
         core.publish_ready((self.standing() != Standing::ReadOnly).then(|| self.lease.until()));
         self.drive(core);
-        // All votes that have arrived are handled now, so the election may finish without waiting for `finalizeWait`.
+        // Every received vote has now been handled, so the election may be able to finish without waiting for
+        // `finalizeWait`.
         while self.election.turn_ended() {
             self.drive(core);
         }
@@ -252,8 +254,8 @@ impl Member {
     }
 }
 
-/// Methods that query the member's state. If [`Replica`](crate::replica::Replica) exposes a method, its documentation
-/// is there.
+/// These methods query the member's state. Those that [`Replica`](crate::replica::Replica) exposes are documented on
+/// `Replica`.
 impl Member {
     pub(super) fn leading(&self) -> Option<&Leading> {
         if let Role::Leading(leading) = &self.role { Some(leading) } else { None }

@@ -55,13 +55,14 @@ struct World {
     refused: BTreeMap<i64, u32>,
     events: VecDeque<(i64, Event)>,
     told: BTreeMap<i64, Vec<ToShard>>,
-    /// Whether truncations fail because no log reaches back to the truncation point.
+    /// If set, every truncation fails. This simulates logs that do not reach back to the truncation point.
     logs_begin_late: bool,
     /// For each server: the last role (`Standing`) that it announced to its shards.
     stood: BTreeMap<i64, Standing>,
     /// By server: the zxid and the session count of each requested snapshot.
     snapshots: BTreeMap<i64, Vec<(Zxid, usize)>>,
-    /// If set, this list holds back the events that report an installed snapshot. This simulates a slow installation.
+    /// If `Some`, the events that report an installed snapshot are stored here instead of being delivered. This
+    /// simulates a slow installation.
     installing: Option<Vec<Event>>,
     /// Whether learners see their leader as an Apache server, which accepts no keepalives and does not wait for a
     /// snapshot installation.
@@ -486,7 +487,8 @@ fn three_servers_elect_a_leader_and_replicate_writes_sent_to_any_server() {
     };
     for id in 1..=3 {
         let told = Milestone::ALL.iter().map(|milestone| reached(id, *milestone)).collect::<Vec<_>>();
-        // The counts are: proposed, acknowledged, committed, commits received, applied.
+        // Each number counts the transactions that reached one milestone. The milestones are, in order: proposal
+        // received, written to the log, acknowledged by a quorum, commit received, and applied. Server 3 is the leader.
         assert_eq!(told, if id == 3 { [0, 6, 6, 0, 6] } else { [6, 6, 0, 6, 6] }, "server {id}");
     }
     let digests: Vec<_> = world.servers.values().map(|replica| replica.published_version().digest()).collect();
@@ -685,8 +687,8 @@ fn an_observer_with_a_full_disk_disconnects_before_its_backlog_grows_too_large()
     assert_eq!(world.servers[&1].published_version().digest(), world.servers[&3].published_version().digest());
 }
 
-/// Records that wait for log space must be merged into a few batches, because the log's inbox holds only a limited
-/// number of messages.
+/// When many records wait for log space, they must be merged into a few batches. The reason is that the log's inbox
+/// holds only a limited number of messages.
 #[test]
 fn records_waiting_for_log_space_are_merged_into_few_batches() {
     let mut world = World::with_epochs_of("observer", u32::MAX);
@@ -703,8 +705,9 @@ fn records_waiting_for_log_space_are_merged_into_few_batches() {
     assert_eq!(world.servers[&1].core().log_durable(), world.servers[&3].published_version().zxid());
 }
 
-/// After a slow disk operation, a learner may receive more records in one turn than the log ever has space for at once.
-/// Regression test: these records used to form a single batch, which the log never accepted.
+/// After a slow disk operation, a learner may receive a burst of records in one turn. The burst can be larger than the
+/// space that the log ever has available at once. Regression test: these records used to form a single batch, which the
+/// log never accepted.
 #[test]
 fn a_burst_of_records_is_split_into_batches_that_fit_the_log() {
     let mut world = World::with_epochs_of("observer", u32::MAX);
@@ -736,9 +739,9 @@ fn a_burst_of_records_is_split_into_batches_that_fit_the_log() {
     assert_eq!(world.servers[&1].core().log_durable(), world.servers[&3].published_version().zxid());
 }
 
-/// After installing a snapshot, a member receives all writes made during the installation at once. They may exceed the
-/// granted log space. Regression test: the member used to mistake that for a full disk, and kept requesting snapshots
-/// for as long as the load lasted.
+/// Writes continue while a member installs a snapshot. Afterwards the member receives all of them at once, and they may
+/// exceed the granted log space. Regression test: the member used to mistake this shortage for a full disk, and kept
+/// requesting snapshots for as long as the load lasted.
 #[test]
 fn a_large_backlog_received_during_snapshot_installation_is_accepted() {
     let mut world = World::with_epochs_of("observer", u32::MAX);
@@ -751,8 +754,8 @@ fn a_large_backlog_received_during_snapshot_installation_is_accepted() {
             let (bodies, item) = creation(session, number, &format!("/{number}"), &data);
             let now = world.now();
             world.servers.get_mut(&3).unwrap().handle(now, Event::Shard(ShardBatch { bodies, items: vec![item] }));
-            // Advance the time only a little. All writes together must finish before the leader times out a silent
-            // member.
+            // Advance the time only a little. The whole series of writes must take less time than the leader's timeout
+            // for a silent member.
             world.run(50);
         }
     };
@@ -900,9 +903,11 @@ fn zookeeper_2845_a_former_leader_drops_its_uncommitted_proposal_when_it_follows
 }
 
 /// If a server's log does not reach back to the truncation point, the server needs a snapshot. It requests one by
-/// hiding its history from the leader. A server that hides its history does not count towards a new leader's quorum, so
-/// it must show its history again to later leaders. Otherwise, with only two servers left, the other server would never
-/// get a quorum (seed 452268 of the simulator).
+/// hiding its history from the leader.
+///
+/// While the server hides its history, it does not count towards a new leader's quorum. So it must show its history
+/// again to later leaders. If it kept hiding and only one other server were left, that server would never get a quorum
+/// (seed 452268 of the simulator).
 #[test]
 fn a_snapshot_replaces_an_untruncatable_log_with_only_two_servers_left() {
     let mut world = World::new();

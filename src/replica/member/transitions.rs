@@ -40,8 +40,8 @@ pub(super) fn take_role(role: &mut Role, cx: &mut Context<'_>, outcome: &Outcome
     cx.disk.begin_role();
     doubt::update_mark_after_election(cx, outcome);
     cx.handover.note_outcome(outcome, cx.options.my_id);
-    // A member that has refused a leader must not help to establish an epoch. It therefore requests a snapshot, because
-    // the leader does not count a learner that requests one.
+    // A member that has refused a leader must not help to establish an epoch. The member therefore requests a snapshot.
+    // A learner that requests a snapshot does not count towards the quorum that establishes the epoch.
     let want_snapshot = cx.handover.take_snapshot_request() || cx.refusal.has_refused();
     let (options, zxid) = (zab_options(cx, outcome, want_snapshot), cx.core.log_end());
     role.enter(if outcome.role == ServerState::Leading {
@@ -97,7 +97,8 @@ pub(super) fn step_down(role: &mut Role, cx: &mut Context<'_>, decision: StepDow
     if had_clients {
         cx.core.announce(Standing::Looking);
     }
-    // A voter with a full disk sits out the next election. There is no election if a successor is already designated.
+    // A voter with a full disk sits out the next election. Skip this if the next leader is already designated, because
+    // no election takes place then.
     let would_vote = cx.configurations.active().is_participant(cx.options.my_id) && cx.handover.designated().is_none();
     if would_vote && cx.full_disk.abstain_if_log_is_full(cx.now(), cx.options) {
         cx.election.abstain();

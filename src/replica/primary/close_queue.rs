@@ -52,16 +52,18 @@ impl Endings {
         self.client(session) == Some(connection)
     }
 
-    /// Whether no `closeSession` request is waiting and no session is partly closed. Partly closed sessions matter for
-    /// a downgrade, because an earlier release of this server would keep them alive.
+    /// Whether no `closeSession` request is waiting and no session is partly closed. A clean shutdown waits for partly
+    /// closed sessions because it may be followed by a downgrade. An earlier release of this server would keep such
+    /// sessions alive.
     pub(crate) fn is_drained(&self, sessions: &Sessions) -> bool {
         self.askers.is_empty() && !self.line.iter().any(|session| sessions.is_ending(*session))
     }
 
     /// Returns whether a session with this many `ephemerals` may bypass the queue and close at once. If so, its
-    /// ephemerals are added to a running total, which `budget` limits. The total is reset once clients can see the
-    /// first close that it includes. `last` is the zxid of the newest transaction, and `published` is the newest zxid
-    /// that clients see.
+    /// ephemerals are added to the running total `spent`, which must stay within `budget`. The first close in the total
+    /// is exempt from that limit. Once clients can see that first close, the total restarts from zero.
+    ///
+    /// `last` is the zxid of the newest transaction, and `published` is the newest zxid that clients see.
     pub(super) fn spend(&mut self, ephemerals: usize, budget: usize, last: Zxid, published: Zxid) -> bool {
         if self.spent == 0 || published > self.spent_after {
             (self.spent, self.spent_after) = (ephemerals, last);
@@ -113,20 +115,20 @@ impl Endings {
         self.due = now;
     }
 
-    /// Marks the next session that has timed out as closing, and returns it.
+    /// Finds the next session that has timed out, marks it as closing, and returns it.
     pub(super) fn expire_next(&self, sessions: &mut Sessions) -> Option<SessionId> {
         loop {
             let session = sessions.expire_next(self.due)?;
-            // `sessions` also returns sessions that a former leader left partly closed. Skip such a session if a close
-            // request has already queued it.
+            // `Sessions::expire_next` also returns any session that a former leader left partly closed. Skip that
+            // session if a close request has already put it in the queue.
             if !sessions.is_ending(session) || !self.line.contains(&session) {
                 return Some(session);
             }
         }
     }
 
-    /// Whether the next group of closeSession transactions may be created. The previous group must be published, and
-    /// must not have run out of log space.
+    /// Whether the next group of closeSession transactions may be created. This requires that the previous group is
+    /// published, and that no attempt to close a session is waiting for log space.
     pub(super) fn is_ready(&self, published: Zxid) -> bool {
         !self.waits_for_room && self.last <= published
     }

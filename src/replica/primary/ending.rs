@@ -1,11 +1,12 @@
 //! Session expiry, and sessions that take several transactions to close.
 //!
 //! Sessions are closed in steps, which this module calls *turns*. One turn deletes at most as many ephemerals as a
-//! single transaction may delete. The next turn starts when this turn's transactions are published. So other requests
-//! run in between, and the shards do not lag far behind. A session that needs several turns waits in a queue between
-//! them, so that it does not delay other sessions. If one turn is enough, a `closeSession` request normally bypasses
-//! the queue. But the requests that bypass the queue share one turn's limit on deletions. Once that limit is reached,
-//! further requests are queued too.
+//! single transaction may delete. The next turn starts only when this turn's transactions are published. So other
+//! requests run in between, and the shards do not lag far behind. A session that needs several turns waits in a queue
+//! between its turns, so that it does not delay other sessions.
+//!
+//! A `closeSession` request that needs only one turn normally bypasses the queue. Together, these requests may delete
+//! only as many ephemerals as one turn may. Once that limit is reached, further requests are queued too.
 
 use super::close_queue::Asker;
 use super::{Primary, has_room_for_session, transact_unanswered};
@@ -27,9 +28,11 @@ pub(super) fn expire_sessions<P: Primary>(primary: &mut P, core: &mut Core) -> R
     continue_endings(primary, core)
 }
 
-/// Queues a request to close a session if the close needs several transactions. To limit bursts of deletions, it also
-/// queues the request if recent closes have together deleted as many ephemerals as one transaction may delete. Returns
-/// whether the request was queued.
+/// Decides whether a request to close a session must wait in the queue, and queues it if so. Returns whether the
+/// request was queued.
+///
+/// A request is queued if the close needs several transactions. It is also queued if this close and other recent closes
+/// would together delete more ephemerals than one transaction may delete. This second rule limits bursts of deletions.
 pub(crate) fn defer_end(primary: &mut impl Primary, core: &mut Core, session: SessionId, asker: Asker) -> bool {
     let pipeline = core.pipeline();
     let is_known = pipeline.sessions().timeout_ms(session).is_some();
@@ -52,8 +55,8 @@ fn takes_steps(primary: &impl Primary, core: &Core) -> bool {
     !core.room().is_disk_full() && primary.can_end_in_steps()
 }
 
-/// Creates the next group of transactions that close sessions. Does nothing until the previous group is published. The
-/// module documentation calls such a group a *turn*.
+/// Creates the next group of transactions that close sessions (a *turn*, see the module documentation). Does nothing
+/// until the previous group is published.
 pub(crate) fn continue_endings<P: Primary>(primary: &mut P, core: &mut Core) -> Result<(), P::Stop> {
     if !primary.endings().is_ready(core.published().zxid()) {
         return Ok(());
@@ -61,7 +64,7 @@ pub(crate) fn continue_endings<P: Primary>(primary: &mut P, core: &mut Core) -> 
     let mut left = core.pipeline().options().ending_step.max(1);
     let mut in_line = primary.endings().len();
     while left > 0 {
-        // Give each queued session one transaction, then continue with sessions that have newly expired.
+        // Create one transaction for each queued session. Then continue with the sessions that have newly expired.
         let next = if in_line > 0 { primary.endings().pop() } else { expire_next(primary, core) };
         in_line = in_line.saturating_sub(1);
         let Some(session) = next else { break };
@@ -88,7 +91,7 @@ pub(crate) fn continue_endings<P: Primary>(primary: &mut P, core: &mut Core) -> 
 }
 
 fn expire_next(primary: &mut impl Primary, core: &mut Core) -> Option<SessionId> {
-    // Expire no session while the log lacks the space to close even one.
+    // Do not expire any session until the log has space to close at least one.
     if !has_room_for_session(core) {
         return None;
     }
@@ -110,7 +113,8 @@ fn continue_end(primary: &mut impl Primary, core: &mut Core, session: SessionId)
     } else {
         let asker = primary.endings().take_asker(session);
         let cxid = match asker {
-            // The learner needs a transaction to answer its client, even if the session is already closed.
+            // Create the transaction even if the session is already closed. The learner cannot answer its client
+            // without one.
             Some(Asker::Learner(cxid)) => Some(cxid),
             Some(Asker::Client(_, xid)) => is_there.then_some(xid.0),
             None => is_there.then_some(0),
@@ -130,8 +134,8 @@ fn continue_end(primary: &mut impl Primary, core: &mut Core, session: SessionId)
     primary.on_ending(core, session);
 }
 
-/// Calls `make` to create a transaction that closes a session. Also closes the session's connection, unless that
-/// connection is `client`. The `client` connection stays open because it still waits for its response.
+/// Calls `make` to create a transaction that closes a session. Also closes the session's connection. The exception is
+/// the `client` connection, which stays open because it is still waiting for its response.
 fn transact_end(
     primary: &mut impl Primary,
     core: &mut Core,

@@ -1,6 +1,7 @@
 //! The work of a *primary*, the server that creates transactions: a standalone server or a leader.
 //!
-//! The functions here serve both. The [`Primary`] trait holds the differences.
+//! Both kinds of primary use the functions in this module. The [`Primary`] trait covers the behavior that differs
+//! between them.
 
 mod close_queue;
 mod ending;

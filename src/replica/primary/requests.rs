@@ -13,8 +13,8 @@ use crate::wire::error_code::ErrorCode;
 use crate::wire::op::OpCode;
 use crate::wire::response::put_header_reply;
 
-/// Whether the request can be handled now. Requests wait while the log allocates space. On a full disk they are handled
-/// at once, and refused if they do not fit.
+/// Whether the request can be handled now. A request that does not fit in the log waits while the log allocates more
+/// space. If the disk is full, requests do not wait: they are handled at once, and refused if they do not fit.
 pub(crate) fn can_handle_now(core: &Core, bodies: &[u8], request: &ClientRequest) -> bool {
     core.room().is_disk_full()
         || match request {

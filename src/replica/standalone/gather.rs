@@ -1,18 +1,21 @@
 //! Adaptive group commit: briefly delays a batch when clients are likely to write again.
 //!
-//! Clients that each wait for one response before their next write tend to split into two alternating groups. One
-//! group's writes queue up while the other group's batch is being written, so each client waits for two disk syncs. If
-//! the clients that were just answered write again in less time than a sync takes, waiting for them is faster. One sync
-//! then serves both groups, and the device does half the work.
+//! Suppose that each client waits for a response before it sends its next write. The clients then tend to split into
+//! two alternating groups. One group's writes queue up while the other group's batch is being written, so each client
+//! waits for two disk syncs.
 //!
-//! So the replica holds (delays) the next batch until it has gained as many records as the previous batch had. The
-//! delay is at most 80% of the time that the previous batch took, because waiting for a whole sync gains nothing.
+//! The clients that were just answered may write again in less time than a sync takes. In that case, it is faster to
+//! wait for their writes. One sync then serves both groups, and the device does half the work.
+//!
+//! So the replica holds (delays) the next batch until that batch has gained as many records as the previous batch had.
+//! The delay is at most 80% of the time that the previous batch took, because waiting for a whole sync gains nothing.
+//!
 //! Holding helps only if the clients write again in time. It fails if clients pause between requests, send at a fixed
 //! rate, or send more requests than the cores can handle during the delay. When holding keeps failing, the replica
 //! holds fewer and fewer batches, down to one in [`SKIP_MAX`].
 //!
-//! Large batches are not held. Under such a load the CPU cores are busy, and it is faster to let the disk sync one
-//! batch while they prepare the next.
+//! Large batches are not held. They occur under heavy load, when the CPU cores are busy. It is then faster to let the
+//! disk sync one batch while the cores prepare the next.
 //!
 //! A leader never holds batches. Its round trip to a quorum takes longer than its own disk sync, and it has several
 //! batches in flight.
@@ -30,26 +33,28 @@ const RECORDS_MAX: u64 = 16;
 /// The maximum backoff, in batches. If a held batch does not receive its expected writes, at most this many later
 /// batches are written without a delay.
 const SKIP_MAX: u32 = 512;
-/// The backoff is halved after this many held batches in a row have received their expected writes in time. (The
-/// backoff is the number of batches that are not held after a failed prediction.) One success is not enough, because
-/// holding costs more than it gains if every second prediction fails. For example, suppose that one client pauses
-/// between writes for slightly less than a disk sync takes, and a second client for slightly more. Halving the backoff
-/// after every success would cost these clients 20% of their throughput.
+/// The number of successful holds in a row after which the backoff is halved. A hold succeeds if the expected writes
+/// arrive in time. The backoff is the number of batches that are not held after a failed hold.
+///
+/// One success is not enough, because holding costs more than it gains if every second hold fails. For example, suppose
+/// that one client pauses between writes for slightly less than a disk sync takes, and a second client for slightly
+/// more. Halving the backoff after every success would cost these clients 20% of their throughput.
 const TRUE_IN_A_ROW: u32 = 3;
 
 /// Decides whether to delay the next batch.
 #[derive(Debug, Default)]
 pub(super) struct Gathering {
-    /// The record count and duration of the batch that just became durable. The next call to `holds` reads and clears
-    /// them.
+    /// The number of records in the batch that just became durable, and the time that the batch took. The next call to
+    /// `holds` reads and clears both values.
     answered: Option<(u64, Duration)>,
     hold: Option<Hold>,
     /// The number of upcoming batches that will not be delayed.
     skip: u32,
-    /// The value that `skip` gets the next time that a batch is delayed but the clients do not write again in time.
+    /// The next backoff. `skip` is set to this value when a batch is delayed and the clients do not write again in
+    /// time.
     skip_next: u32,
-    /// The number of held batches in a row that received their expected writes in time. It restarts at zero when the
-    /// backoff is halved.
+    /// The number of delayed batches in a row for which the expected writes arrived in time. When it reaches
+    /// `TRUE_IN_A_ROW`, `skip_next` is halved and this count restarts at zero.
     came_true: u32,
 }
 
@@ -118,8 +123,8 @@ mod tests {
 
     const SYNC: Duration = Duration::from_micros(150);
 
-    /// Simulates one client per entry of `turnarounds`, until `end`. Each client writes again that many microseconds
-    /// after its response. Returns the number of durable writes and the number of batches.
+    /// Simulates one client per entry of `turnarounds`, until `end`. An entry is the time, in microseconds, from a
+    /// client's response to its next write. Returns the number of durable writes and the number of batches.
     fn run(gathering: &mut Gathering, turnarounds: &[u64], end: Instant) -> (usize, usize) {
         let mut next_write: Vec<_> = turnarounds.iter().map(|&micros| Instant(micros)).collect();
         let (mut now, mut batches, mut written) = (Instant(0), 0, 0);

@@ -135,7 +135,8 @@ impl Primary for Standalone {
     }
 
     fn update_key(&mut self, core: &mut Core) -> Result<(), Infallible> {
-        // If this server cannot use a session key, withdraw the stored one, so that a later run cannot reactivate it.
+        // If this server cannot use a session key, withdraw the stored key, so that it cannot become active again after
+        // a restart.
         if core.pipeline().key_use() == KeyUse::Unable && core.pipeline().view().uses_session_key() {
             primary::change_key(self, core, KeyPlan::Withdraw)?;
         }

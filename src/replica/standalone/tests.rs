@@ -108,8 +108,8 @@ fn an_active_session_stays_alive_while_writes_wait_for_the_log() {
     assert!(!replica.core().pipeline().sessions().is_live(session), "a silent session expires");
 }
 
-/// A connection whose session has ended must be closed, no matter why it stayed open. Otherwise its client would
-/// believe that it still holds its locks.
+/// If a connection is still open after its session has ended, for whatever reason, the server must close it. Otherwise
+/// the client would believe that it still holds its locks.
 #[test]
 fn a_connection_that_lost_its_session_is_closed_on_client_activity() {
     let mut replica = replica();
@@ -180,7 +180,7 @@ fn queue_latency_ends_at_batch_launch_and_apply_latency_at_publication() {
         let tally = *histogram.expect("recorded").tally();
         (tally.count, tally.sum / 1_000_000, tally.max() / 1_000_000)
     };
-    // The session's creation counts too, with zero latency.
+    // The count is 3 because it includes the creation of the session, which had zero latency.
     assert_eq!(tally(report.stages.get(Stage::Queue)), (3, 5, 5));
     assert_eq!(tally(report.milestones.get(Milestone::Applied)), (3, 5 + 6, 6));
     assert!(report.stages.get(Stage::Quorum).is_none() && report.milestones.get(Milestone::Committed).is_none());
@@ -192,7 +192,8 @@ fn queue_latency_ends_at_batch_launch_and_apply_latency_at_publication() {
     assert_eq!(tally(report.milestones.get(Milestone::Applied)), (0, 0, 0));
 }
 
-/// A fake log that tracks its space: the bytes that it has guaranteed, and the bytes that the replica has used.
+/// A fake log that tracks its space in bytes. `admit_through` is the space granted to the replica, and `given` is the
+/// space that the replica has used.
 struct Log {
     admit_through: u64,
     given: u64,
@@ -256,7 +257,7 @@ fn with_ephemerals(count: usize) -> (Replica, Log, SessionId) {
     let mut log = Log { admit_through: 0, given: 0 };
     log.room(&mut replica, at(0), 1 << 40, false);
     let session = open_session(&mut replica);
-    // Treat the log space for opening the session as already used.
+    // Opening the session has used log space. Add that space to the test log's count.
     log.given = replica.core().room().given();
     for number in 0..count {
         let path = format!("/{}-{number:06}", "e".repeat(200));

@@ -83,7 +83,7 @@ pub enum OpenError {
         /// The system's error.
         source: io::Error,
     },
-    /// Log files are in the snapshot folder, or the reverse.
+    /// Log files are in the snapshot folder, or snapshot or epoch files are in the log folder.
     #[error("{files} in {folder} must be in {target}: the log belongs in dataLogDir, snapshots and epochs in \
              dataDir; move these files, or restore the previous folder settings", files = files.join(", "),
              folder = folder.display(), target = target.display())]
@@ -207,7 +207,8 @@ pub(super) fn write_in_place(file: &File) {
     /// `FS_NOCOW_FL` of linux/fs.h (`chattr +C`).
     const NOCOW: libc::c_int = 0x0080_0000;
     let mut flags: libc::c_int = 0;
-    // SAFETY: the descriptor is open, and the kernel reads and writes one int through the pointer, which is valid for the call.
+    // SAFETY: the descriptor is open. The kernel reads or writes only one int through the pointer, and the pointer is
+    // valid during each call.
     unsafe {
         if libc::ioctl(file.as_raw_fd(), libc::FS_IOC_GETFLAGS, &raw mut flags) == 0 {
             flags |= NOCOW;
@@ -237,7 +238,7 @@ pub(super) fn reserve(file: &File, len: u64) -> io::Result<()> {
         return Ok(());
     }
     loop {
-        // SAFETY: takes no pointer, and the descriptor is open.
+        // SAFETY: `fallocate` takes no pointer, and the file descriptor is open.
         if unsafe { libc::fallocate(file.as_raw_fd(), 0, 0, length) } == 0 {
             return Ok(());
         }

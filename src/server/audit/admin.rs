@@ -12,7 +12,7 @@ use crate::pipeline::auth;
 use crate::rt::clock;
 use crate::wire::acl::Id;
 
-/// Records one request for an admin command.
+/// Creates the audit records for one invocation of an admin command.
 pub struct AdminRecorder {
     /// The queue of audit records, or `None` if the audit log is disabled.
     queue: Option<Arc<Queue>>,
@@ -31,8 +31,8 @@ impl AdminRecorder {
         Self { queue, command, client: Arc::new(client) }
     }
 
-    /// Records that the command has started. `restore` needs this record, because it can take effect even if the
-    /// process exits before its result is recorded.
+    /// Writes an audit record for the start of the command. `restore` needs this record, because a restore can take
+    /// effect even if the process exits before recording the result.
     pub fn invoked(&self) {
         self.record(Outcome::Invoked);
     }

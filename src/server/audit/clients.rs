@@ -44,9 +44,8 @@ pub(super) struct Sender {
 }
 
 impl Sender {
-    /// Describes the sender of a request that might not produce an audit line. The client's new user names are
-    /// therefore not marked as logged. If they were, and the request produced no line, they might never appear in the
-    /// log.
+    /// Describes the sender of a request that might not produce an audit line. This function does not mark the client's
+    /// new user names as logged. Marking them without writing a line could keep them out of the audit log forever.
     pub(super) fn abbreviated(write: &Write) -> Self {
         Self::repeating(describe(write, |_| false))
     }

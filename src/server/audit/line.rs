@@ -87,7 +87,8 @@ impl Format {
         }
         let mut escapes = 0;
         for letter in value.chars() {
-            // Also escape U+2028 and U+2029, where some tools split lines, and U+FFFD, which replaces invalid UTF-8.
+            // Besides control characters, escape U+2028 and U+2029, because some tools split lines there. Also escape
+            // U+FFFD, which replaces invalid UTF-8.
             let is_special = letter.is_control() || matches!(letter, '\u{2028}' | '\u{2029}' | '\u{fffd}');
             escapes += usize::from(is_special);
             match letter {

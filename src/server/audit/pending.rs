@@ -1,4 +1,4 @@
-//! The requests that wait for their responses, by connection.
+//! Tracks, for each connection, the requests that are waiting for a response.
 //!
 //! The replica answers a connection's requests in order, but it may leave some unanswered. That happens when the server
 //! loses its role, or when the session moves to another connection. Such a request is *abandoned*. It may still be
@@ -63,8 +63,8 @@ impl Request {
 /// The unanswered requests of one connection.
 struct Backlog {
     /// The number of abandoned requests that came before `requests` and are still unanswered. That many responses are
-    /// skipped. Comparing xids would not be enough: a client can repeat an xid, so a late response could be mistaken
-    /// for the result of a later request.
+    /// skipped before the next one is matched with a request. Matching by xid alone would not work, because a client
+    /// can repeat an xid. A late response could then be mistaken for the result of a later request.
     abandoned: usize,
     requests: VecDeque<Request>,
     bytes: usize,
@@ -124,8 +124,8 @@ impl Pending {
     }
 
     /// If the pending requests exceed [`BYTES_MAX`], abandons all requests of the connections with the most pending
-    /// bytes. Finding those connections is expensive, because it visits every connection. To make this rare, each run
-    /// frees at least half of the pending bytes.
+    /// bytes. The search for those connections is expensive, because it visits every connection. To keep such searches
+    /// rare, each one frees at least half of the pending bytes.
     pub(super) fn abandon_excess(&mut self, now: Instant) -> Vec<Audited> {
         if self.bytes <= BYTES_MAX {
             return Vec::new();

@@ -1,10 +1,10 @@
-//! The records that wait for the writer, bounded in bytes.
+//! The queue of audit records that wait for the writer thread. Its size in bytes is limited.
 //!
-//! A client that floods the queue must lose its own records, not those of others. So each client is limited relative to
-//! the queue's free space. The queued records of one client address may take at most as many bytes as are still free.
-//! The queued records of one session may take at most half of the free bytes. As a result, one address can fill half of
-//! the queue, and one session a third. See Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory
-//! packet switches".
+//! A client that floods the queue must lose its own records, not those of others. So each client's limit depends on how
+//! much of the queue is still free. The queued records of one client address may take at most as many bytes as remain
+//! free. Those of one session may take at most half as many. The free space shrinks as records are added, so one
+//! address can fill only half of the queue, and one session only a third. See Choudhury and Hahne, "Dynamic queue
+//! length thresholds for shared-memory packet switches".
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -113,7 +113,8 @@ impl Queue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds the records that fit, and counts the others as dropped. Never waits for the output.
+    /// Adds the records that fit into the queue, and counts the others as dropped. Never waits for the audit log to be
+    /// written.
     pub(super) fn offer(&self, records: impl Iterator<Item = Record>) {
         let mut state = self.lock();
         for record in records {

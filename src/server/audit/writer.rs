@@ -1,7 +1,8 @@
 //! The thread that formats and writes the audit log.
 //!
-//! The writer retries a failed write until it succeeds, and never discards a record. A full disk therefore has the same
-//! effect as a blocked pipe: the queue fills up, and then drops new records.
+//! The writer retries a failed write until it succeeds, so it never discards a record that it has taken from the queue.
+//! A full disk therefore has the same effect as a blocked pipe: the writer stalls and the queue fills up. The full
+//! queue then drops new records.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -35,8 +36,8 @@ pub struct Options {
     pub destination: Destination,
     /// Text or JSON.
     pub format: Format,
-    /// Maximum size of the records that wait in the queue. The batch that is being written may take the same amount of
-    /// memory in addition.
+    /// Maximum total size of the records that wait in the queue. The batch that is being written does not count toward
+    /// this limit, and may be just as large.
     pub queue_bytes_max: usize,
 }
 
@@ -58,8 +59,8 @@ impl fmt::Display for Destination {
     }
 }
 
-/// An open audit log. Dropping it records that the server stopped or failed to start. The drop then waits briefly for
-/// the writer thread.
+/// An open audit log. When it is dropped, it adds a last record, which says that the server stopped or failed to start.
+/// It then waits briefly for the writer thread.
 #[derive(Debug)]
 pub struct AuditLog {
     queue: Arc<Queue>,

@@ -8,7 +8,8 @@ use super::group::{Group, RECONNECT_PAUSE};
 use super::server::ZookeeperServer;
 use crate::client::Client;
 
-/// Servers in this process that replicate one tree. They serve clients while more than half of them are running.
+/// A group of servers that run in this process and replicate one tree. They serve clients while more than half of them
+/// are running.
 ///
 /// ```
 /// use std::time::Duration;
@@ -85,7 +86,8 @@ impl Ensemble {
         self.members.iter().map(ZookeeperServer::connect_string).collect::<Vec<_>>().join(",")
     }
 
-    /// Returns a client with a new session. If its member stops, the client moves the session to another one.
+    /// Returns a client with a new session. If the member that the client is connected to stops, the client moves its
+    /// session to another member.
     ///
     /// # Errors
     /// [`ErrorKind::Connection`](crate::ErrorKind::Connection) if no member accepts clients in time.

@@ -8,7 +8,7 @@ use crate::server::node::{ServerFailed, StartError};
 use crate::storage::{OperationError, StorageError};
 use crate::wire::error_code::ErrorCode;
 
-/// A failed call. The message names the operation, the path and the cause.
+/// The error of a failed call. Its message names the operation, the path and the cause.
 ///
 /// ```
 /// use zoo_server::{ErrorKind, ZookeeperServer};
@@ -102,7 +102,7 @@ pub enum ErrorKind {
     /// The disk failed, or the stored data is corrupted.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// Another error of the operating system.
+    /// Any other error from the operating system.
     #[error(transparent)]
     Io(#[from] io::Error),
 }

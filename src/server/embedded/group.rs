@@ -1,5 +1,6 @@
-//! A group of embedded servers: one standalone server, or all members of an ensemble. The handles
-//! [`ZookeeperServer`](crate::ZookeeperServer) and [`Ensemble`](crate::Ensemble) share such a group.
+//! A group of embedded servers: one standalone server, or all members of an ensemble.
+//! [`ZookeeperServer`](crate::ZookeeperServer) and [`Ensemble`](crate::Ensemble) are handles to a group, and several
+//! handles can share one group.
 //!
 //! Each server has its own lock. No thread holds two of them, or holds one while it waits for a response.
 
@@ -107,8 +108,8 @@ impl Group {
         end(server);
         drop(running);
         // If this server was the leader, the other members will soon close their client connections. A write in flight
-        // would then have an unknown outcome. So drop the sessions of all members' handles. New sessions open only once
-        // there is a leader.
+        // would then have an unknown outcome. To avoid that, drop the session that each member's handle uses. A new
+        // session opens only once there is a leader.
         for node in &self.nodes {
             if let Some(running) = node.running().as_mut() {
                 running.session = None;

@@ -139,7 +139,7 @@ impl ZookeeperServer {
         Ok(names)
     }
 
-    /// Replaces a znode's data. `new_version` must be its current version plus one.
+    /// Replaces a znode's data. `new_version` must be the znode's current version plus one.
     ///
     /// # Errors
     /// [`ErrorKind::BadVersion`], [`ErrorKind::NoNode`] or [`ErrorKind::InvalidArgument`].
@@ -249,8 +249,8 @@ fn check_size(path: &str, data: &[u8], operations: usize) -> Result<(), ErrorKin
     Ok(())
 }
 
-/// Creates a znode with the given `version` in one transaction: a create, followed by `version` `setData` operations.
-/// Only the last operation carries the data.
+/// Creates a znode that already has the given `version`. One transaction creates the znode and then sets its data
+/// `version` times. Only the last operation carries `data`.
 fn create_at_version(client: &Client, path: &str, data: &[u8], version: i32) -> Result<Stat, client::Error> {
     if version == 0 {
         return client.create(path, data);

@@ -66,7 +66,8 @@ impl Storage {
     /// Creates a znode whose version is `new_version`.
     ///
     /// # Errors
-    /// [`ErrorKind::NodeExists`], [`ErrorKind::NoParent`], or an error of any write (see [`Storage::set`]).
+    /// [`ErrorKind::NodeExists`], [`ErrorKind::NoParent`], or one of the errors that all writes can return (see
+    /// [`Storage::set`]).
     pub fn create(&mut self, path: &str, data: impl AsRef<[u8]>, new_version: i32) -> Result<Stat, Error> {
         let created = self.write(|tree| tree.create(path, data.as_ref(), new_version));
         created.map_err(|kind| Error::new("create", path, kind.of_create()))
@@ -108,8 +109,9 @@ impl Storage {
         self.write(|tree| tree.delete(path)).map_err(|kind| Error::new("delete", path, kind))
     }
 
-    /// Closes the storage cleanly. Dropping the storage loses no data either. A clean close has one advantage: if the
-    /// last write is later found damaged, recovery knows that this is corruption and not a torn write.
+    /// Closes the storage cleanly. Dropping the storage without this call also keeps all data, but a clean close has
+    /// one advantage. If the last write is later found damaged, recovery knows that the damage is corruption and not a
+    /// torn write.
     ///
     /// # Errors
     /// Returns [`ErrorKind::Storage`] if a disk operation fails.

@@ -1,4 +1,5 @@
-//! Failures that the public API cannot cause. `tests/embedding.rs` tests the API itself.
+//! These tests cover failures that cannot be triggered through the public API, such as a panic in a server thread.
+//! `tests/embedding.rs` tests the API itself.
 
 use std::time::Duration;
 
@@ -65,7 +66,8 @@ fn a_shard_panic_stops_the_server() {
         "zoo-shard-0",
         |_| (),
         |server| {
-            // Make the shard panic. A forged request makes it receive a response for a connection that sent no request.
+            // Make the shard panic: send the replica a forged request. The shard then receives a response for a
+            // connection that sent no request.
             let idle = Client::connect(&server.address().to_string()).expect("connects");
             let mut path = Vec::new();
             path.put_ustring("/");

@@ -1,4 +1,5 @@
-//! Queries that only the web console makes, and the connections that the console uses for its writes.
+//! This module has the queries that only the web console makes. It also provides the connections that the console uses
+//! for its writes.
 
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;

@@ -11,7 +11,7 @@ use crate::replica::{LearnerRank, Replica};
 use crate::server::peers::{Peers, SendQueue};
 use crate::time::Instant;
 
-/// Once this many learners have metrics, a further learner gets metrics only if it is a voter. With
+/// The limit on the number of learners that have metrics. A voter gets metrics even if the limit is reached. With
 /// `zoo.quorum.acceptUnknown`, peers choose their own ids, so without this limit they could create any number of
 /// metrics.
 const LEARNERS_MAX: usize = 32;

@@ -1,8 +1,8 @@
 //! Metrics of the write path that only `mntr` and the HTTP interfaces report. They are collected only if `mntr` or an
 //! HTTP interface is enabled.
 //!
-//! The replica's event loop (`replica_shell`) updates them once per turn or batch. It reuses timestamps that it already
-//! has, so they need no extra clock reads.
+//! The replica's event loop (`replica_shell`) updates the metrics once per turn or batch. The loop reuses timestamps
+//! that it already has, so the metrics need no extra clock reads.
 
 mod learners;
 mod log;
@@ -105,8 +105,8 @@ impl Meters {
         }
     }
 
-    /// Resets all values (`srst`). `removed` holds the values that all threads had recorded until this reset. These
-    /// values are added to the totals in `before_reset`.
+    /// Resets all metrics (`srst`). `removed` holds the values that the reset has removed from all threads. This
+    /// function adds `removed` to the totals in `before_reset`.
     pub(super) fn reset(&mut self, mut removed: Recorded) {
         if let Some(earlier) = &self.before_reset {
             removed.add_earlier(earlier);

@@ -13,7 +13,8 @@ use crate::rt::listener::Listener;
 use crate::rt::resolver::{self, Resolver};
 use crate::rt::socket::Stream;
 
-/// Connects to the first address of `host` that responds. `limit` includes the time for name resolution.
+/// Tries the addresses of `host` in order, until a connection succeeds. The timeout `limit` includes the time for name
+/// resolution.
 pub(super) async fn connect(resolver: &Resolver, host: &HostPort, limit: Duration) -> io::Result<Stream> {
     let begun = clock::now();
     let addresses = match timeout(limit, resolver.resolve(&host.host, host.port)).await {
@@ -71,7 +72,7 @@ impl Bind {
         }
     }
 
-    /// Listens on the first address that is local and free.
+    /// Resolves the address, and listens on the first result that belongs to this machine and is not in use.
     pub(super) async fn listen(&self, resolver: &Resolver, backlog: u32) -> io::Result<Listener> {
         let mut last = io::Error::other("no address");
         for address in self.resolve(resolver).await? {

@@ -20,9 +20,9 @@ pub(super) struct Queue {
     pub(super) bytes: usize,
 }
 
-/// Returns the links to close so that the observers and the unknown servers each stay within their shared budget. The
-/// links with the longest queues are chosen first. A voter's link is never chosen, because each voter has its own
-/// limit.
+/// Returns the links that must be closed to keep two groups within their budgets: the observers, and the unknown
+/// servers. The links with the longest queues are chosen first. A voter's link is never chosen, because each voter has
+/// its own limit.
 pub(super) fn excess(mut queues: Vec<Queue>, strangers_max: usize, observers_max: usize) -> Vec<LinkId> {
     queues.sort_unstable_by_key(|queue| std::cmp::Reverse(queue.bytes));
     let mut excess = Vec::new();

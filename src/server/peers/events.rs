@@ -82,7 +82,8 @@ impl Events {
     }
 }
 
-/// A notification from one task to another. If it is set before the wait, the wait returns at once.
+/// A notification from one task to another. If the signal is already set when a task calls `wait`, the call returns at
+/// once.
 #[derive(Default)]
 pub(in crate::server) struct Signal {
     is_set: Cell<bool>,

@@ -1,9 +1,11 @@
 //! This server's connection to its leader.
 //!
 //! As in `Learner.connectToLeader`, the leader's addresses are tried until one connects or the time budget ends. A new
-//! leader may need a moment to open its port, so a refused connection is retried after a pause. The first pauses are
-//! shorter than Apache's, because this server serves no clients until it is connected. The pauses then double up to the
-//! configured delay, and the attempt fails after five pauses of that length.
+//! leader may need a moment to open its port, so a refused connection is retried after a pause.
+//!
+//! The first pauses are shorter than Apache's, because this server serves no clients until it is connected. Each pause
+//! is twice as long as the previous one, up to a configured maximum. The server gives up after five pauses of the
+//! maximum length.
 //!
 //! A connection attempt (dial) that was canceled or replaced produces no more events.
 
@@ -25,15 +27,14 @@ use crate::rt::executor::{sleep, spawn_local};
 use crate::rt::resolver::Resolver;
 use crate::rt::socket::Stream;
 
-/// The pause between attempts to connect to the leader grows up to `dial_pause`. The learner gives up after this many
-/// pauses of that maximum length.
+/// The number of full-length pauses after which the learner gives up connecting to the leader. The pause between two
+/// attempts grows until it reaches its full length, `dial_pause`.
 const WHOLE_PAUSES: u32 = 5;
 
 /// The first pause between two attempts to connect. Later pauses double, up to the configured `dial_pause`.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
-/// The reader task sleeps through `read_pause` in steps of this length, so that it soon notices if the pause is
-/// shortened.
+/// The reader task splits `read_pause` into sleeps of this length, so that it soon notices if the pause is shortened.
 const SLOW_READ_STEP: Duration = Duration::from_millis(50);
 
 pub(super) struct Leader {
@@ -163,8 +164,8 @@ impl Leader {
         }
     }
 
-    /// Reports to the replica that connecting to the leader failed, or that the connection was lost. Does nothing if
-    /// the connection attempt `id` was canceled or replaced.
+    /// Tells the replica that the attempt to connect to the leader failed, or that the connection was lost. Does
+    /// nothing if the attempt `id` was canceled or replaced.
     fn lost(&self, id: DialId) {
         let mut dial = self.dial.borrow_mut();
         if dial.as_ref().is_none_or(|dial| dial.id != id) {

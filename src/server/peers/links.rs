@@ -121,8 +121,8 @@ impl Links {
             match listener.accept().await {
                 Ok(accepted) => {
                     self.opened(Rc::new(Stream::adopt(accepted)));
-                    // Wait until the replica has seen this link, so that it can close excess links before the next one
-                    // is accepted.
+                    // Wait until the replica has seen this link. The replica can then close excess links before this
+                    // loop accepts another connection.
                     self.events.taken().await;
                 }
                 Err(error) => {

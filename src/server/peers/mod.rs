@@ -101,7 +101,7 @@ impl Peers {
         self.events.poll_ready(cx)
     }
 
-    /// Takes the events since the last call.
+    /// Removes and returns the events that have arrived since the last call.
     pub(super) fn take(&self) -> VecDeque<Event> {
         self.events.take()
     }
@@ -149,8 +149,8 @@ impl Peers {
         self.links.close(link);
     }
 
-    /// Resolves the addresses of `server` in the background, as
-    /// [`Action::LookUpMember`](crate::replica::Action::LookUpMember) requests.
+    /// Resolves the addresses of `server` in the background, as requested by
+    /// [`Action::LookUpMember`](crate::replica::Action::LookUpMember).
     pub(super) fn look_up(&self, server: ServerId) {
         let (member, resolver, events) = (self.view.member(server), self.resolver.clone(), self.events.clone());
         spawn_local(async move {

@@ -18,7 +18,7 @@ use crate::rt::socket::Stream;
 use crate::server::learner_stream::{Piece, Start};
 use crate::time::Instant;
 
-/// Packets are joined into one system call up to this many bytes.
+/// Queued packets are joined and written with one system call, up to a total of this many bytes.
 const WRITE_BYTES: usize = 1 << 20;
 
 /// Packets up to this size are copied into a common buffer. A larger packet is written separately.
@@ -159,8 +159,8 @@ impl Outbox {
         self.stream.shutdown();
     }
 
-    /// Sends the queued packets as far as the kernel accepts them at once, and starts a writer task for the rest of the
-    /// queue. Does nothing if a writer task is already running.
+    /// Sends queued packets without blocking, and starts a writer task for the packets that remain. Does nothing if a
+    /// writer task is already running.
     pub(super) fn flush(self: &Rc<Self>) {
         if self.is_writing.get() || self.queue.borrow().is_empty() {
             return;
@@ -240,7 +240,7 @@ impl Outbox {
 
     async fn write_stream(&self, mut start: Start, told: &mut Instant) -> io::Result<()> {
         let mut stream = loop {
-            // The number of streams is limited, so do not start one for a closed connection.
+            // Only a limited number of streams may run at once, so do not start one for a closed connection.
             if self.is_cut.get() {
                 return Err(ErrorKind::ConnectionAborted.into());
             }
@@ -275,7 +275,8 @@ impl Outbox {
                     self.tell_progress(told, false);
                 }
             }
-            // If no write blocked, this task has not yielded yet. Let votes and other learners run.
+            // If every write completed without waiting, this task has not yielded yet. Yield now, so that the tasks
+            // that handle votes and other learners can run.
             yield_now().await;
         }
         Err(ErrorKind::ConnectionAborted.into())

@@ -307,7 +307,7 @@ fn peers_are_reported_as_connected_or_lost() {
         assert!(matches!(server.next().await, Event::PeerLost(ServerId(2))), "the peer is not listening");
         let theirs = Listener::bind(SocketAddr::from(([127, 0, 0, 1], their_port)), 8).expect("still free");
         let (other, _) = Other::accept(&theirs).await;
-        // Each failed connection attempt reports the peer as lost.
+        // The server emits `PeerLost` for each failed connection attempt. Skip these events until it has connected.
         loop {
             match server.next().await {
                 Event::PeerLost(ServerId(2)) => {}
@@ -384,8 +384,8 @@ fn a_broken_connection_is_redialed_while_earlier_dials_are_pending() {
         let options = PeerOptions { connect_timeout: CONNECT_TIMEOUT, ..options(1, &members) };
         let server = Server::start(options, vec![own]);
         server.notify(9, b"vote");
-        // Each iteration closes its connection, so the server redials peer 9. That peer's port does not answer yet, so
-        // none of those attempts completes.
+        // In each iteration, peer 9 connects and then drops the connection, so the server redials it. Peer 9's port
+        // does not answer yet, so none of the server's dials completes.
         for _ in 0..4 {
             let mut other = Other::dial(own_port, 9, their_port).await;
             assert_eq!(other.vote().await.as_deref(), Some(&b"vote"[..]));
@@ -512,7 +512,8 @@ fn a_server_outside_the_configuration_gets_votes_until_it_is_evicted() {
         for other in &mut others {
             assert_eq!(other.vote().await.as_deref(), Some(&b"I do"[..]));
         }
-        // The limit on connections from non-members is reached, so a new connection evicts the oldest one.
+        // The server now has the maximum number of connections from non-members, so a new connection evicts the oldest
+        // one.
         let mut one_more = Other::dial(own_port, 200, 1).await;
         one_more.send(b"and to me?").await;
         assert_eq!(server.notification().await, (200, b"and to me?".to_vec()));
@@ -525,8 +526,8 @@ fn a_server_outside_the_configuration_gets_votes_until_it_is_evicted() {
     });
 }
 
-/// Returns a sender, and a function that starts a stream of the pieces given to that sender. The function's first call
-/// returns `None`, as if too many streams were running. Its second call succeeds.
+/// Returns a sender and a function that starts a stream. The stream yields the pieces that are given to the sender. The
+/// function's first call returns `None`, as if too many streams were running. Its second call succeeds.
 fn stream() -> (Sender<Piece>, Start) {
     let (made, pieces) = inbox::channel(2);
     let mut turns = [None, Some(LearnerStream::new(pieces, Rc::default()))].into_iter();
@@ -568,7 +569,8 @@ fn learners_connect_exchange_data_and_disconnect() {
             assert_eq!(heard.len(), 10 + 10_000_000 + 10);
             assert!(heard.starts_with(b"before it x") && heard.ends_with(b"x behind it"));
 
-            // The progress of a snapshot transfer is reported. A learner that disconnects is reported once.
+            // The replica receives `LinkProgress` during a snapshot transfer. It receives `LinkClosed` once when the
+            // learner disconnects.
             let other = connect(port).await;
             let link = server.opened().await;
             let (state, start) = stream();
@@ -688,7 +690,7 @@ fn non_voting_learners_share_a_send_queue_budget() {
 fn a_leader_is_dialled_until_it_opens_its_port() {
     on_executor("leader", || async {
         let port = free_port();
-        // The first retry delays are short, however long the configured delay is.
+        // The first retries come quickly, even if the configured delay between retries is very long.
         let hour = Duration::from_secs(3600);
         let options = PeerOptions { dial_pause: hour, ..options(1, &membership(&[(1, 1, 1), (2, port, 2)])) };
         let mut server = Server::start(options, Vec::new());

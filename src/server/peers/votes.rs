@@ -37,9 +37,9 @@ use crate::wire::election::{ElectionDecodeError, HELLO_ADDRESSES_MAX, Hello, Hel
 /// A legitimate peer is unlikely to be the oldest, because its handshake takes only one round trip.
 const HANDSHAKES_MAX: usize = 64;
 
-/// Maximum number of peers that are not in the configuration. At this limit, a new peer evicts the oldest. Such peers
-/// must be able to find the leader, because a joining server follows the leader before it is added to the
-/// configuration.
+/// Maximum number of strangers: peers that are not in the configuration. At this limit, a new stranger evicts the
+/// oldest one. Strangers are accepted because a joining server must find and follow the leader before it is added to
+/// the configuration.
 const STRANGERS_MAX: usize = 16;
 
 /// The maximum number of votes that are processed per socket read. If a read returns more, the oldest are dropped.
@@ -56,8 +56,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// connection that it is opening.
 const DIALLED_BACK_PAUSE: Duration = Duration::from_secs(1);
 
-/// Maximum number of concurrent connection attempts (dials) to one peer. If the peer connects to this server, it is
-/// evidently reachable. A second dial then starts, even if the first has not finished.
+/// The maximum number of concurrent connection attempts (dials) to one peer. An incoming connection from the peer shows
+/// that the peer is reachable. This server then starts a second dial, even if the first has not finished.
 const DIALS_MAX: usize = 2;
 
 /// The maximum number of connections to the election port that may wait to be accepted.
@@ -98,15 +98,15 @@ struct Peer {
     connection: Option<Rc<Connection>>,
     /// The signal that wakes the task that dials this server, if such a task is running.
     dialler: Option<Rc<Signal>>,
-    /// A signal that each connection attempt (dial) to this peer sets when it ends. Each dial holds a clone of this
-    /// `Rc`, so the reference count gives the number of running dials. A plain counter would go wrong if the peer is
+    /// Each connection attempt (dial) to this peer sets this signal when it ends. Each dial also holds a clone of the
+    /// `Rc`, so the reference count tells how many dials are running. A plain counter would go wrong if the peer were
     /// removed and added again: old dials would change the new entry's count.
     dials: Rc<Signal>,
     /// The addresses from the peer's handshake. They are tried if the configured ones fail.
     announced: Vec<HostPort>,
     is_unreachable_told: bool,
-    /// A sequence number that records when this peer was added. It identifies the oldest peer when a peer outside the
-    /// configuration must be evicted.
+    /// A sequence number that records when this peer was added. When one of the peers outside the configuration must be
+    /// evicted, the one with the lowest number is chosen.
     came: u64,
 }
 
@@ -125,7 +125,8 @@ struct Connection {
 enum Dialled {
     /// The connection is established.
     Connected,
-    /// This server has the smaller id, so it only sent its handshake. The other server will dial back.
+    /// This server only sent its handshake, because its id is smaller than the other server's. The other server will
+    /// dial back.
     Announced,
 }
 
@@ -180,7 +181,8 @@ impl Votes {
             if self.view.is_member(*id) {
                 return true;
             }
-            // Stop dialing a removed server. Keep its entry while it is connected: it may ask for the leader.
+            // The peer is no longer a member, so stop connecting to it. Keep its entry as long as it is still
+            // connected, because it may ask which server is the leader.
             (peer.unsent, peer.last_sent) = (None, None);
             peer.connection.is_some()
         });
@@ -275,7 +277,8 @@ impl Votes {
         loop {
             let (dials, may_dial) = {
                 let mut peers = self.peers.borrow_mut();
-                // Exit if the server was removed. If it has been added back, a newer task connects to it.
+                // End this task if the server `to` was removed. If that server has been added back since, a newer task
+                // connects to it.
                 let Some(peer) = peers.get_mut(&to).filter(|peer| peer.is_dialled_by(&hurry)) else { return };
                 if peer.connection.is_some() || peer.unsent.is_none() {
                     peer.dialler = None;
@@ -462,8 +465,8 @@ impl Votes {
             self.connected(from, stream, rest);
             return;
         }
-        // A peer with a smaller id connects only to ask this server to dial back, so close the new connection. Close
-        // any existing connection too, because the peer may have lost it.
+        // A peer with a smaller id connects only to ask this server to dial back, so close the new connection. Also
+        // close any existing connection to this peer, because it may already be broken on the peer's side.
         drop(stream);
         let mut peers = self.peers.borrow_mut();
         let peer = peers.entry(from).or_default();
@@ -476,8 +479,8 @@ impl Votes {
             peer.unsent = peer.last_sent.clone();
         }
         if peer.unsent.is_none() {
-            // The peer needs a connection to send its own votes. We only dial while we have an unsent vote, so queue an
-            // empty one.
+            // We have no vote to send, but the peer needs a connection to send its own votes. We dial only while we
+            // have an unsent vote, so queue an empty vote.
             peer.unsent = Some(Arc::new([]));
         }
         match &peer.dialler {
@@ -669,8 +672,8 @@ async fn read_hello(stream: &Stream, bytes: &mut Vec<u8>) -> io::Result<Hello> {
 }
 
 impl PeerOptions {
-    /// This server's handshake. It lists all of this server's addresses only if every server supports multiple
-    /// addresses (ZOOKEEPER-3720).
+    /// Builds this server's handshake. It lists several addresses only if `multi_address` is set, because that form
+    /// works only if every server supports it (ZOOKEEPER-3720).
     fn hello(&self, own: Option<&Member>) -> Hello {
         let addresses = own.into_iter().flat_map(|member| &member.addresses);
         let mut room = HELLO_ADDRESSES_MAX;

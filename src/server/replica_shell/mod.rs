@@ -183,8 +183,8 @@ impl Shell {
         messages: &mut Vec<ToReplicaInbox>,
     ) -> ControlFlow<()> {
         let peers = self.output.peers.as_ref();
-        // An ensemble member handles its timers only when it gets a tick. While ticks are suppressed, ignore the
-        // timers. Otherwise an overdue timer would make this loop spin.
+        // An ensemble member handles its timers only when it gets a tick. It gets no ticks during a shutdown or before
+        // `quiet_until`. Ignore the timers in these periods, because an overdue timer would make this loop spin.
         let has_timers = peers.is_none() || self.stop_at.is_none() && self.woken >= self.quiet_until;
         let timer = self.replica.next_timer().filter(|_| has_timers);
         let due = timer.map_or(self.next_tick, |timer| timer.min(self.next_tick));

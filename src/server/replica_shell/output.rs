@@ -54,8 +54,8 @@ impl ClientPorts {
         Self { my_id: options.my_id, places, doorman }
     }
 
-    /// Compares this server's client addresses in `membership` with the stored ones. Stores and returns the addresses
-    /// that have changed.
+    /// Looks up this server's client addresses in `membership`. If an address differs from the one in `self.places`,
+    /// updates `self.places`. Returns only the changed addresses, or `None` if there are none.
     fn configured(&mut self, membership: &Membership) -> Option<ClientPlaces> {
         let own = membership.members.get(&self.my_id)?;
         let new = |before: &mut Option<HostPort>, now: &Option<HostPort>| {
@@ -70,10 +70,11 @@ impl ClientPorts {
 }
 
 impl Output {
-    /// Performs all pending actions. A send waits while the receiver's inbox is full, which provides back-pressure.
-    /// This cannot deadlock. A shard keeps draining its own inbox while it waits for space in the replica's inbox. The
-    /// log thread does not drain its inbox while it waits, but that inbox is large enough never to fill up
-    /// (`LOG_INBOX_MAX`).
+    /// Performs all pending actions. If a receiver's inbox is full, the replica waits, which provides back-pressure.
+    ///
+    /// This wait cannot deadlock, even if the receiver is itself waiting for space in the replica's inbox. A waiting
+    /// shard keeps draining its own inbox. A waiting log thread does not, but the log thread's inbox is too large ever
+    /// to fill up (`LOG_INBOX_MAX`).
     pub(super) async fn perform(&mut self, replica: &mut Replica) {
         while let Some(action) = replica.poll_action() {
             match action {
@@ -103,7 +104,8 @@ impl Output {
             peers.flush();
             peers.limit_queues(|link| replica.learner_rank(link));
         }
-        // These shards got a batch without any response for their clients. No client waits for them, so wake them last.
+        // The shards in `to_wake` got a batch that contains no response for their clients. No client is waiting for
+        // these shards, so wake them last.
         self.to_wake.drain(..).for_each(|shard| self.shards[shard].wake());
     }
 
@@ -194,8 +196,8 @@ impl Output {
         }
     }
 
-    /// Shares the version's zxid with all shards as the newest zxid. Call this before any shard can show that version
-    /// to a client.
+    /// Stores the zxid of `version` in `shared.newest`, where all shards can read it. Call this before any shard can
+    /// show that version to a client.
     fn announce(&self, version: &Version) {
         self.shared.newest.store(version.zxid().0, Ordering::SeqCst);
     }

@@ -37,8 +37,8 @@ pub(super) struct Stopwatch {
     /// The time at which the leader was elected. It is cleared when this server starts serving clients under that
     /// leader.
     elected_at: Option<Instant>,
-    /// Election durations that are not reported yet. They wait until the server's new role is known, because an
-    /// observer does not report election times.
+    /// The durations of elections that have not been added to the metrics yet. They are kept here until the server's
+    /// new role is known, because an observer does not report election times.
     elections: Distribution,
     /// The last transaction that is durable.
     durable: Zxid,
@@ -103,7 +103,7 @@ impl Stopwatch {
         }
     }
 
-    /// Records that a frame of the log has become durable.
+    /// Updates the metrics after a frame of the log has become durable.
     fn wrote(&mut self, through: Zxid, took: Took) {
         let before = std::mem::replace(&mut self.durable, through);
         let first = if before.epoch() == through.epoch() { before.counter() } else { 0 };
@@ -117,7 +117,8 @@ impl Stopwatch {
         }
     }
 
-    /// Notes that `command` is being sent to the log, in order to measure how long a snapshot takes.
+    /// Starts or cancels the timer that measures how long a snapshot takes. Call it when `command` is sent to the log
+    /// core.
     pub(super) fn commanded(&mut self, command: &Command) {
         match command {
             Command::Snapshot(_) => self.snapshot_begun = Some(clock::now()),

@@ -1,7 +1,8 @@
 //! Prefetches the znodes of the requests in a connection's buffer.
 //!
-//! When a client pipelines requests, the tree can look up all their paths together ([`View::look_ahead`]). If the tree
-//! does not fit in the CPU caches, the combined lookup takes only slightly longer than a single one.
+//! When a client pipelines requests, the tree can look up all their paths together ([`View::look_ahead`]). This helps
+//! if the tree does not fit in the CPU caches. The cache misses then overlap, so the combined lookup takes only
+//! slightly longer than a single one.
 
 use crate::tree::{AHEAD_MAX, View};
 use crate::wire::jute::Reader;
@@ -12,8 +13,8 @@ const ZNODES_MIN: usize = 20_000;
 /// The longest path that is prefetched. Longer strings are not worth hashing and are probably not paths.
 const PATH_LEN_MAX: usize = 1024;
 
-/// Prefetches the znodes that the complete requests at the start of `bytes` refer to, if there are at least two such
-/// requests. Returns the number of bytes scanned, or 0 if the tree is too small to benefit.
+/// Scans the complete requests at the start of `bytes`. If there are at least two, prefetches the znodes that they
+/// refer to. Returns the number of bytes scanned, or 0 if the tree is too small to benefit.
 pub(super) fn look_ahead(view: &View, bytes: &[u8]) -> usize {
     if view.node_count() < ZNODES_MIN {
         return 0;
@@ -34,8 +35,9 @@ pub(super) fn look_ahead(view: &View, bytes: &[u8]) -> usize {
     taken
 }
 
-/// Returns the path and the frame length of the first request. The request is not decoded: this assumes that its body
-/// begins with a path, as nearly all do. A wrong guess is harmless, because the returned bytes then match no znode.
+/// Returns the path and the frame length of the first request, without fully decoding it. The function assumes that the
+/// request's body begins with a path, which is true of nearly all requests. A wrong guess is harmless, because the
+/// returned bytes then match no znode.
 fn first_path(bytes: &[u8]) -> Option<(&[u8], usize)> {
     let mut reader = Reader::new(bytes);
     let len = usize::try_from(reader.i32().ok()?).ok()?;

@@ -22,8 +22,8 @@ pub(super) struct Askers {
     begun: BTreeMap<u32, (Word, Vec<ConnectionId>)>,
     /// Connections that wait for the next run of a four-letter command, each with its command.
     waiting: Vec<(Word, ConnectionId)>,
-    /// Queries of the HTTP interfaces, by ticket. There is no limit here, because the HTTP interfaces limit their own
-    /// queries.
+    /// Queries from the HTTP interfaces, by ticket. This map needs no size limit, because the HTTP interfaces limit
+    /// their own queries.
     inspections: BTreeMap<u32, (Word, oneshot::Sender<Gathering>)>,
     next_ticket: u32,
 }
@@ -56,7 +56,8 @@ impl Askers {
         Some(ticket)
     }
 
-    /// Starts a run of the command `word` for an HTTP request, and returns the run's ticket.
+    /// Registers a query for the four-letter command `word` on behalf of an HTTP request. Returns the ticket number
+    /// that identifies the query.
     pub(super) fn begin_inspection(&mut self, word: Word, reply: oneshot::Sender<Gathering>) -> u32 {
         self.inspections.retain(|_, (_, reply)| !reply.is_closed());
         let ticket = self.take_ticket();

@@ -5,7 +5,8 @@ use std::hash::BuildHasher;
 
 use foldhash::fast::FixedState;
 
-/// The set stores only hashes. A collision makes a watch seem affected, which only delays its client.
+/// A set of changed paths, stored only as hashes. After a hash collision, an unaffected watch seems affected. The only
+/// consequence is a delay for the watch's client.
 pub(super) struct ChangedPaths {
     hasher: FixedState,
     paths: HashSet<u64, FixedState>,
@@ -14,7 +15,8 @@ pub(super) struct ChangedPaths {
 }
 
 impl ChangedPaths {
-    /// Creates an empty set. `hash_seed` should differ between servers, because clients choose the paths.
+    /// Creates an empty set. `hash_seed` should differ between servers, so that clients cannot choose paths whose
+    /// hashes collide.
     pub(super) fn new(hash_seed: u64) -> Self {
         Self { hasher: FixedState::with_seed(hash_seed), paths: HashSet::default(), ancestors: HashSet::default() }
     }
@@ -32,7 +34,7 @@ impl ChangedPaths {
     }
 }
 
-/// Hashes a path name by name, and passes the hash of each ancestor to `visit`.
+/// Hashes a path one component at a time, and passes the hash of each ancestor to `visit`.
 fn hash(hasher: &FixedState, path: &str, mut visit: impl FnMut(u64)) -> u64 {
     path.split('/').filter(|name| !name.is_empty()).fold(0, |parent, name| {
         visit(parent);

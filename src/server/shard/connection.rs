@@ -14,9 +14,10 @@
 //! **Slow readers.** If a client does not read its responses, [`BackPressure`] decides when the shard stops executing
 //! its requests.
 //!
-//! The [`Load`] bounds all connections of a shard together. If too many requests wait for the disk, the shard stops
-//! reading from connections that would add more. Reads that can be answered at once continue. If unsent responses and
-//! incomplete requests use too much memory, the connection with the largest backlog is closed.
+//! [`Load`] sets limits for all connections of a shard together. If too many requests wait for the disk, the shard
+//! stops reading from connections that would add more. It still serves the read requests that it can answer at once. If
+//! unsent responses and incomplete requests use too much memory, the shard closes the connection with the largest
+//! backlog.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -49,7 +50,7 @@ const QUEUE_MAX: usize = 4096;
 /// Capacity that an empty request queue may keep.
 const QUEUE_KEEP: usize = 64;
 
-/// Capacity that an empty output buffer may keep.
+/// When a connection releases unused memory, its empty output buffer is freed only if its capacity exceeds this limit.
 const OUT_KEEP_BYTES: usize = 4096;
 
 /// The largest output buffer that is kept after its contents were sent. A client that pipelines requests refills the
@@ -59,10 +60,11 @@ pub(super) const OUT_REUSE_BYTES: usize = 64 << 10;
 /// bytes.
 pub(super) const QUEUE_PAUSE_BYTES: usize = 4 << 20;
 
-/// The shard stops reading from a connection that has this many queued read requests. The limit bounds memory: all
-/// queued reads are answered as soon as the write before them completes, even if the client does not read its
-/// responses. Each response can hold a maximum-size znode. Reads that may take a long time ([`read::is_long`]) are
-/// never queued: see [`Connection::waits_with_long_read`].
+/// The shard stops reading from a connection that has this many queued read requests. This limits the memory for their
+/// responses, each of which can hold a znode of the maximum size. When a write completes, the shard answers all reads
+/// queued after it at once, even if the client does not read its responses.
+///
+/// Reads that may take a long time ([`read::is_long`]) are never queued: see [`Connection::waits_with_long_read`].
 pub(super) const WAITING_READS_MAX: usize = 64;
 
 /// A connection is closed if its unsent responses and events exceed this many bytes. No single response is this large.
@@ -123,7 +125,8 @@ impl Queued {
         if let Self::Write { op: OpCode::MULTI, len, .. } = self { Some(*len) } else { None }
     }
 
-    /// Whether the request waits for the replica, not just for earlier requests.
+    /// Whether the request needs a response from the replica. Other queued requests wait only for the requests before
+    /// them.
     pub(super) fn is_write(&self) -> bool {
         matches!(self, Self::Write { .. })
     }
@@ -190,14 +193,16 @@ pub(super) struct Connection {
     /// Whether reading is paused until the shard has fired all [postponed](super::postponed) changes.
     pub(super) is_postponed: bool,
     /// Whether the next request is a slow read that must wait for earlier writes. If so, the shard takes no more
-    /// requests from this connection until those writes are answered. A slow read is not queued, because it would block
-    /// the shard: when writes complete, the queued reads of all connections run without yielding.
+    /// requests from this connection until those writes are answered. The slow read is not put in `queue`. When writes
+    /// complete, the shard runs the queued reads of all connections without yielding, so a slow read among them would
+    /// block the shard.
     pub(super) waits_with_long_read: bool,
     /// This connection's contribution to [`Load::held`].
     held: usize,
     /// Bytes of responses that the writer task has taken from this connection and is still sending.
     pub(super) in_writer: usize,
-    /// Bytes of requests that are incomplete, or that wait while the connection is paused.
+    /// The number of request bytes that have been read but not yet handled. They belong to incomplete requests, or to
+    /// requests that wait while the connection is paused.
     read_ahead: usize,
     /// This connection's contribution to [`Load::unfreed`].
     unfreed: usize,
@@ -292,7 +297,8 @@ impl Connection {
         }
     }
 
-    /// Whether reading is paused because of the server: too many requests wait for the disk, or changes are postponed.
+    /// Whether reading is paused for a reason on the server's side. For example, too many requests are waiting for the
+    /// disk, or the connection is held until the postponed changes have fired.
     pub(super) fn waits_for_disk(&self) -> bool {
         self.waits_for_room
             || self.is_postponed
@@ -332,7 +338,7 @@ impl Connection {
             && self.load.allows_reading_ahead()
     }
 
-    /// Records how many request bytes have been read from the client but not handled yet.
+    /// Stores the number of request bytes that have been read from the client but not handled yet.
     pub(super) fn set_read_ahead(&mut self, len: usize) {
         if self.read_ahead != len {
             self.read_ahead = len;
@@ -371,7 +377,8 @@ impl Connection {
     /// Appends a request to the connection's queue of unanswered requests.
     ///
     /// # Panics
-    /// If the request is a potentially long read: see [`Connection::waits_with_long_read`].
+    /// If the request is a read that can take a long time. Such a read must not be queued: see
+    /// [`Connection::waits_with_long_read`].
     pub(super) fn enqueue(&mut self, request: Queued) {
         let is_long = matches!(request, Queued::Read { op, .. } if read::is_long(op));
         assert!(!is_long, "a long read must not be queued");
@@ -420,8 +427,8 @@ impl Connection {
         self.enqueue(Queued::Write { xid, op, len: body_len + self.identities.bytes(), received });
     }
 
-    /// The next bytes for the socket: plaintext responses or TLS records. This may copy shared watch events into the
-    /// output, and then counts them as sent in `stats`.
+    /// Returns the next bytes for the socket: plaintext responses or TLS records. The call may first copy shared watch
+    /// events into the output. It counts the copied events as sent in `stats`.
     pub(super) fn unsent(&mut self, auth: &auth::Options, stats: &mut ShardStats) -> &mut Vec<u8> {
         if self.deferred.is_some() {
             let copied = Deferred::advance(&mut self.deferred, &mut self.out, &self.identities, auth);
@@ -448,8 +455,8 @@ impl Connection {
         }
     }
 
-    /// Updates the memory count of the shard with this connection's current backlog. Watch events that are shared with
-    /// other connections are left out, because the shard counts them separately, and only once.
+    /// Updates the shard's memory count to reflect this connection's current backlog. The backlog excludes watch events
+    /// that are shared with other connections. The shard counts each shared event separately, and only once.
     pub(super) fn book_held(&mut self) {
         let deferred = self.deferred.as_ref().map_or(0, |deferred| deferred.own_bytes());
         let now = self.out.len() + deferred + self.in_writer + self.read_ahead;
@@ -477,9 +484,9 @@ impl Connection {
         if let Some(tls) = &mut self.tls {
             tls.forget();
         }
-        // Stop counting the writer task's data against the shard's memory limit now. The socket is shut down, so the
-        // task drops the data when it next runs. If the data were counted until then, the shard could exceed the limit
-        // and close other connections.
+        // From now on, the writer task's data no longer counts against the shard's memory limit. The task drops that
+        // data when it next runs, because the socket is shut down below. If the data were counted until then, the shard
+        // could exceed the limit and close other connections.
         self.in_writer = 0;
         self.unfreed += self.read_ahead;
         self.load.unfreed.update(|bytes| bytes + self.read_ahead);

@@ -110,7 +110,8 @@ impl Slice<'_> {
     /// Appends the `events` that the client may see to `ready`. Stops when this slice reaches its work limit, and
     /// returns the events that it has not handled.
     fn copy(&mut self, block: &Block, mut events: Events, ready: &mut Vec<u8>) -> Events {
-        // Bit sets of indexes into `block.acls`. `Events` has enough bits: a block has at most one ACL per event.
+        // `checked` and `allowed` are bit sets with one bit per entry of `block.acls`. The type `Events` is wide enough
+        // for that, because a block has at most one ACL per event.
         let (mut checked, mut allowed): (Events, Events) = (0, 0);
         for at in positions(events) {
             let (range, acl) = &block.events[at];
@@ -135,8 +136,8 @@ impl Slice<'_> {
     }
 }
 
-/// The part of a connection's output that is sent before its `out` buffer. It is a queue of pieces, each holding either
-/// the connection's own bytes or a reference to shared events. There is at least one piece.
+/// The output that a connection must send before its `out` buffer. It is a queue of at least one piece. Each piece
+/// holds either the connection's own bytes or a reference to shared events.
 #[derive(Debug)]
 pub(super) struct Deferred {
     /// The next bytes to send.
@@ -150,14 +151,14 @@ pub(super) struct Deferred {
 }
 
 impl Deferred {
-    /// Whether the shared blocks hold more than one slice of output.
+    /// Whether the shared event blocks that this output refers to are larger in total than one slice (`SLICE_BYTES`).
     pub(super) const fn is_long(&self) -> bool {
         self.pinned > SLICE_BYTES
     }
 
     /// Appends the selected `events` of `block` to a connection's output, without copying them. `deferred` is sent
-    /// before `out`, so any bytes in `out` are first moved into `deferred` to keep the order. Returns the additional
-    /// memory in bytes.
+    /// before `out`, so any bytes in `out` are first moved into `deferred` to keep the order. Returns the number of
+    /// bytes of memory that this call adds to the output.
     pub(super) fn push(
         deferred: &mut Option<Box<Self>>,
         out: &mut Vec<u8>,
@@ -176,9 +177,10 @@ impl Deferred {
         size_of::<Piece>()
     }
 
-    /// If `ready` is empty, copies the next slice of output into it. `ready` stays empty if the ACLs hide all events of
-    /// that slice from the client. When `pieces` is used up, moves all remaining output to `out` and sets `deferred` to
-    /// `None`.
+    /// Refills `ready` with the next slice of output from `pieces`. Does nothing unless `ready` is empty. The refill
+    /// can leave `ready` empty, if the ACLs hide all events of the slice from the client.
+    ///
+    /// Once `pieces` is empty, this function moves all remaining output to `out` and sets `deferred` to `None`.
     pub(super) fn advance(
         deferred: &mut Option<Box<Self>>,
         out: &mut Vec<u8>,
@@ -321,7 +323,8 @@ mod tests {
             Deferred::push(&mut deferred, &mut out, &Block::new(changes, load.clone()), Events::MAX);
             drain(deferred, out, identities)
         };
-        // Each ACL check, passed or failed, costs one lookup per identity. So a slice ends after four checks.
+        // Each ACL check costs one lookup per identity, whether it passes or fails. With this many identities, four
+        // checks use up the lookups of one slice.
         let identities: Vec<_> = (0..SLICE_LOOKUPS / 4).map(user).collect();
         let (sent, slices) = drained(&Vec::from_iter(&changes), &identities);
         assert!(sent == Vec::from_iter(changes[..identities.len()].iter().flat_map(frame)));

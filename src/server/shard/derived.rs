@@ -1,13 +1,13 @@
-//! Computes the metrics that Apache reports in `mntr` from this server's own measurements. This happens each time
-//! `mntr` runs.
+//! Derives Apache's `mntr` metrics from this server's own measurements, each time `mntr` runs.
 
 use super::stats::ShardStats;
 use crate::admin::figures::{Counter, Figures, Latency, Measure};
 use crate::latency::{Kind, Milestone, Stage};
 use crate::replica::message::{EnsembleReport, ReplicaReport, Standing};
 
-/// Computes the derived metrics from the merged `stats` of all threads. All other metrics are included with the value
-/// zero. This matches Apache, which reports zero for metrics that do not apply to the server's role.
+/// Computes the derived metrics from `stats`, the merged statistics of all threads. The result also lists every other
+/// metric, with the value zero. This matches Apache, which reports zero for metrics that do not apply to the server's
+/// role.
 pub(super) fn figures(stats: &ShardStats, replica: &ReplicaReport) -> Figures {
     let mut figures = Figures::of(Counter::ALL, Measure::ALL, Latency::ALL);
     let (reads, updates) = (stats.operations.of_kind(Kind::Read), stats.operations.of_kind(Kind::Update));

@@ -16,11 +16,13 @@ use super::connection::Stage;
 use super::deferred::{Block, Deferred};
 use super::{LENGTH_FIELD_LEN, State};
 
-/// Events are copied to each watcher until the turn has produced this many bytes. Copying this much takes about 3 ms.
+/// Until the turn has produced this many bytes, each watcher gets its own copy of an event. After that, watchers share
+/// their events. Copying this many bytes takes about 3 ms.
 const COPIED_BYTES_MAX: usize = 512 << 10;
 
-/// The number of watches that a turn may visit while it fires changes one by one. The remaining changes fire in bursts.
-/// `COPIED_BYTES_MAX` alone is not enough, because visiting a watch takes time even if it produces no event.
+/// The maximum number of watches that a turn may visit while it fires changes one by one. After that, the remaining
+/// changes fire in bursts. This limit is needed in addition to `COPIED_BYTES_MAX`, because visiting a watch takes time
+/// even if it produces no event.
 const STEPS_MAX: usize = 16 << 10;
 
 /// The size of an event's frame without its path.
@@ -38,8 +40,8 @@ pub(super) struct FanOut<'c> {
     hearers: Hearers,
     /// The watchers of the current change. The list is reused to avoid allocations.
     hearing: Vec<Watcher>,
-    /// The changes that will fire together in the next burst. `None` until this turn reaches its limit for firing
-    /// changes one by one.
+    /// The changes that will fire together in the next burst. At first this is `None`, and changes fire one by one.
+    /// Bursts begin when that would take too much work in one turn, or when `use_bursts` is called.
     pending: Option<Box<Pending<'c>>>,
 }
 
@@ -48,7 +50,7 @@ pub(super) struct FanOut<'c> {
 pub(super) struct Allowance {
     /// The number of watches that may be visited.
     pub(super) visits: usize,
-    /// The number of changes that may be fired.
+    /// The number of tree changes whose watches may still be fired.
     pub(super) changes: usize,
 }
 
@@ -65,7 +67,8 @@ impl FanOut<'_> {
         Self { allowance, hearers: Hearers::default(), hearing: Vec::new(), pending: None }
     }
 
-    /// Fires all further changes in bursts, instead of first copying events to each watcher.
+    /// Makes all further changes fire their watches in bursts. By default, bursts start only after the turn reaches its
+    /// limit for firing changes one by one.
     pub(super) fn use_bursts(&mut self) {
         self.pending.get_or_insert_default();
     }
@@ -78,8 +81,8 @@ struct Pending<'c> {
     /// For each event in `burst`, the change that caused it.
     changes: Vec<&'c Change>,
     path_bytes: usize,
-    /// The total size in bytes of the events that were copied to a watcher early, before the burst fired. An early copy
-    /// is needed when the watcher gets a response, because its events must arrive first.
+    /// The total size in bytes of the events that were copied to a watcher early, before the burst fired. This happens
+    /// when the watcher's client is about to get a response, because the client must receive its events first.
     taken_bytes: usize,
 }
 
@@ -125,8 +128,8 @@ impl State {
     #[inline]
     pub(super) fn tell_pending(&mut self, options: &ShardOptions, fan_out: &mut FanOut<'_>, watcher: Watcher) {
         let Some(pending) = &mut fan_out.pending else { return };
-        // Serving watchers one by one copies the events for each of them. Once these copies exceed the limit, fire the
-        // whole burst for all watchers instead.
+        // Each watcher that is served here gets its own copy of the events. Once the total size of these copies exceeds
+        // the limit, stop serving single watchers and fire the whole burst for all of them.
         if pending.taken_bytes > COPIED_BYTES_MAX {
             return self.fire_pending(options, fan_out);
         }
@@ -192,7 +195,7 @@ impl State {
         }
     }
 
-    /// Records in the metrics how many watchers a change has. Changes without watchers are not recorded.
+    /// Adds the number of a change's watchers to the metrics. A change without watchers is not counted.
     fn count_watchers(&mut self, change: &Change, watchers: u64) {
         let measure = match change.event {
             _ if watchers == 0 => return,

@@ -139,8 +139,8 @@ impl State {
         askers
     }
 
-    /// Completes the command run that `ticket` identifies, and sends its short output, `text`, to every connection that
-    /// waits for it.
+    /// Completes one run of a four-letter command, identified by `ticket`. Sends the command's short output, `text`, to
+    /// every connection that waits for this run.
     fn say_to_all(&mut self, shard: &Shard, ticket: u32, text: &str) {
         self.end_word(shard, ticket).into_iter().for_each(|asker| self.say_to(asker, text));
     }
@@ -150,7 +150,7 @@ impl State {
         watched.add_slice(&self.watches, |watcher| Some(self.connections.get_mut(watcher.0)?.session))
     }
 
-    /// Sends the replica this shard's share of the answer to a query.
+    /// Sends this shard's part of a query's answer to the replica.
     pub(super) fn send_part(&mut self, options: &ShardOptions, ask: Ask, watched: WatchList) {
         let part = self.part(options, ask.question, watched);
         self.outgoing.items.push(ShardItem::Told(ask, part));

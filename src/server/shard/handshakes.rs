@@ -37,8 +37,8 @@ const WORK_MIN: Duration = Duration::from_micros(200);
 /// Maximum time slice for handshake steps. All other tasks wait during a slice, so it adds to their latency.
 const WORK_MAX: Duration = Duration::from_millis(4);
 
-/// On a busy shard, the other tasks get this many times as much time as the TLS handshakes. If handshakes got a smaller
-/// share, clients that fail over to a busy shard would time out.
+/// The ratio of time for other tasks to time for TLS handshakes on a busy shard. If handshakes got a smaller share,
+/// clients that fail over to a busy shard would time out.
 const TIME_OF_OTHERS: u32 = 4;
 
 #[derive(Default)]
@@ -50,7 +50,7 @@ pub(super) struct Handshakes {
     work_max: Cell<Duration>,
     /// Handshakes that are ready for a step, in arrival order. The first one runs.
     line: RefCell<BTreeMap<u64, Option<Waker>>>,
-    /// Handshakes that wait for their clients, longest wait first.
+    /// The handshakes that are waiting for a message from the client. The one that has waited longest comes first.
     silent: RefCell<BTreeMap<(Instant, u64), Rc<Stream>>>,
 }
 

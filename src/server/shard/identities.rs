@@ -14,8 +14,9 @@ const BYTES_MAX: usize = 128 << 10;
 // The leader must accept all identities that a learner forwards.
 const _: () = assert!(BYTES_MAX <= quorum::IDENTITIES_BYTES_MAX);
 
-/// The error when a connection has too many identities. Either their size would exceed [`BYTES_MAX`], or their number
-/// would exceed the limit for a forwarded request. Leaders that run an earlier release enforce that second limit.
+/// The error when a connection has too many identities. Either their size would exceed [`BYTES_MAX`], or there would be
+/// more of them than a forwarded request may carry. The limit on their number is enforced by leaders that run an
+/// earlier release.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct TooMany {
     /// Whether this is the connection's first rejection. Only the first is logged, because a client may retry forever.
@@ -85,8 +86,8 @@ mod tests {
         vec![Id::new("digest", format!("{user}:D/InIHSb7yEEbrWz8b9l71RjZJU="))]
     }
 
-    /// The identity limit must allow a thousand credentials. If the server rejects one, the client reconnects and sends
-    /// them all again (python-zk/kazoo#172).
+    /// The limit on identities must allow a thousand credentials. If the server rejects a credential, the client
+    /// reconnects and sends all its credentials again (python-zk/kazoo#172).
     #[test]
     fn a_gateway_may_have_a_thousand_credentials() {
         let mut identities = Identities::new(vec![Id::new("ip", "10.0.0.1")]);

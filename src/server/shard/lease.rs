@@ -117,7 +117,8 @@ impl Shard {
         self.state.borrow_mut().wake_held();
     }
 
-    /// If the lease ends before `turn_end`, waits until it is renewed or the connection closes.
+    /// Returns at once if the lease lasts until `turn_end`. Otherwise waits until the lease is renewed or the
+    /// connection closes.
     pub(super) async fn held(&self, slot: u32, arrived: Instant, turn_end: Instant) {
         let known = self.shared.lease.until();
         if turn_end <= known {

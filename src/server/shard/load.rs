@@ -46,8 +46,8 @@ impl Load {
         }
     }
 
-    /// Whether connections must be closed to free memory. This is the case if this shard exceeds its share of the
-    /// server's limit, and all shards together exceed that limit.
+    /// Whether connections must be closed to free memory. This is the case if all shards together exceed the server's
+    /// memory limit, and this shard also exceeds its own share of that limit.
     pub(super) fn is_too_much(&self) -> bool {
         self.held.get() > self.held_max && self.held_by_all.load(Ordering::Relaxed) > self.held_by_all_max
     }
@@ -59,8 +59,8 @@ impl Load {
         self.held.get() < self.held_max / 2
     }
 
-    /// Whether closed connections still hold too much memory in their input buffers. If so, the shard lets their tasks
-    /// free the buffers before it reads more of any incomplete request.
+    /// Whether closed connections still hold too much memory in their input buffers. If so, the shard pauses reading
+    /// incomplete requests, so that the tasks of the closed connections can free those buffers.
     pub(super) fn awaits_freeing(&self) -> bool {
         self.unfreed.get() > self.held_max / 16
     }
@@ -87,7 +87,7 @@ impl Load {
         }
     }
 
-    /// Records that a connection's backlog changed from `before` to `now` bytes.
+    /// Updates the totals after a connection's backlog has changed from `before` bytes to `now` bytes.
     pub(super) fn book(&self, before: usize, now: usize) {
         self.held.update(|bytes| bytes - before + now);
         // If the backlog shrank, `wrapping_sub` yields a negative difference in two's complement, so adding it lowers

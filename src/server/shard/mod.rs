@@ -1,9 +1,11 @@
 //! A shard: one executor that serves its share of the clients, from its own version of the tree and its own table of watches.
 //!
-//! Three kinds of task do most of the work: one reader per connection ([`serve`]), the inbox task that receives the
-//! replica's batches ([`publish`]), and a ticker. No task holds a borrow of the state across an await. So "read and set
-//! a watch" and "fire the events, then respond" are atomic without a lock. Only a batch that triggers very many watches
-//! is split, and the connections that it affects wait meanwhile ([`postponed`]).
+//! Three kinds of task do most of the work: one reader per connection ([`serve`]), the inbox task ([`publish`]), and a
+//! ticker. The inbox task receives the replica's batches.
+//!
+//! No task holds a borrow of the state across an await. So two sequences are atomic without a lock: "read and set a
+//! watch" and "fire the events, then respond". The only exception is a batch that triggers very many watches. The shard
+//! handles such a batch in slices, and the affected connections wait meanwhile ([`postponed`]).
 //!
 //! Output is batched per turn. The writes of all connections go to the replica in one message, and each connection's
 //! responses are sent with one system call.
@@ -107,8 +109,9 @@ const INBOX_TAKE_MAX: usize = 256;
 /// resumes when the batch is sent.
 const OUTGOING_PAUSE_BYTES: usize = 16 << 20;
 
-/// How many connections may copy a slice of [shared events](deferred) between two polls for I/O. A write needs several
-/// such polls, so it would otherwise wait several times for a slice of every watcher.
+/// How many connections may copy a slice of [shared events](deferred) between two polls for I/O. A client's write needs
+/// several polls to complete. Without this limit, each of these polls would wait until every watcher had copied a
+/// slice.
 const COPIERS_MAX: usize = 16;
 
 /// A message to a shard.
@@ -135,7 +138,7 @@ pub(super) enum ToShardInbox {
 /// do not synchronize access to other data.
 #[derive(Debug, Default)]
 pub(super) struct SharedCounts {
-    /// Open connections by shard.
+    /// The number of open connections of each shard.
     pub(super) by_shard: Vec<AtomicU64>,
     /// Open connections by client address.
     pub(super) per_address: PerAddress,
@@ -147,8 +150,8 @@ pub(super) struct SharedCounts {
     pub(super) handshakes: AtomicU64,
     /// Whether the server is shutting down, and therefore accepts no new connections.
     pub(super) is_stopping: AtomicBool,
-    /// The zxid of the version that the replica is publishing. It is stored before any shard receives the version, so
-    /// no shard is ever ahead of it.
+    /// The zxid of the version that the replica is publishing. This field is updated before any shard receives that
+    /// version, so no shard ever has a higher zxid.
     pub(super) newest: AtomicI64,
     /// Bytes of unsent responses and events.
     pub(super) held: Arc<AtomicUsize>,
@@ -214,7 +217,8 @@ pub(super) struct Shard {
     inbox: RefCell<Inbox>,
     /// TLS handshakes in progress.
     handshakes: Rc<Handshakes>,
-    /// Has [`COPIERS_MAX`] permits. A writer task holds one while it yields between two slices of shared events.
+    /// Limits how many writer tasks copy shared watch events between two polls for I/O. A task holds one of the
+    /// [`COPIERS_MAX`] permits while it yields between two slices of events.
     copiers: Semaphore,
 }
 
@@ -239,15 +243,15 @@ struct State {
     watches: WatchTable,
     /// Changes that `version` contains, but whose watches have not all fired.
     postponed: Option<Box<Postponed>>,
-    /// Whether the task that fires the postponed changes is running. It outlives `postponed` by one yield, during which
-    /// nothing is postponed.
+    /// Whether the task that fires the postponed changes is running. The task yields once more after `postponed` has
+    /// become `None`. The shard postpones no changes during that yield.
     has_slice_task: bool,
     connections: Slots<Connection>,
     /// The next batch for the replica.
     outgoing: ShardBatch,
     /// Whether the task that sends `outgoing` is about to run, or is waiting for space in the replica's inbox.
     is_sending: bool,
-    /// Wakes the task that sends `outgoing` to the replica. It is set while that task is idle.
+    /// The waker of the task that sends `outgoing` to the replica. It is `Some` while that task is idle.
     sender: Option<Waker>,
     /// Reader tasks that wait until `outgoing` has been sent to the replica.
     waiting_for_send: Vec<Waker>,
@@ -363,8 +367,8 @@ impl Shard {
         }
     }
 
-    /// Processes the replica's messages until this shard has the newest version that any shard had at the time of the
-    /// call. Call it between reading requests and answering them. Returns whether it had to wait.
+    /// Processes the replica's messages until this shard has the newest version that any shard had when the call began.
+    /// Call this function between reading requests and answering them. Returns whether it had to wait.
     async fn catch_up(self: &Rc<Self>) -> bool {
         if !self.is_behind() {
             return false;
@@ -650,8 +654,8 @@ impl State {
     /// Handles a session's move to another server.
     fn leave(&mut self, id: ConnectionId, now: Instant) {
         if self.is_silent {
-            // The lease has expired, so the shard is holding back responses. Drop them: they would reach the client
-            // long after its session moved.
+            // The lease has expired, so the shard is holding back responses. Drop these responses, because they would
+            // reach the client long after its session moved.
             return self.close_at_once(id);
         }
         match self.connection(id) {
@@ -677,8 +681,8 @@ impl State {
         let (connections, dirty) = (&mut self.connections, &mut self.dirty);
         let connection = connections.get_mut(id.slot).filter(|connection| connection.id == id);
         let Some(connection) = connection.filter(|connection| connection.stage != Stage::Ending) else { return };
-        // While its lease is expired (`is_silent`), the shard may not send responses, and normally holds them back.
-        // This session has ended, so discard its responses instead.
+        // While its lease is expired (`is_silent`), the shard must not send responses. Normally it holds them back.
+        // Here the connection is being closed, so discard its responses instead of holding them.
         if self.is_silent || connection.is_writing || !connection.has_unsent() {
             return connection.give_up();
         }
@@ -698,7 +702,8 @@ impl State {
         (self.lease, self.is_silent) = (Self::first_lease(standing), false);
         self.since = clock::now();
         self.version = version;
-        // This drops the responses of held connections, which are closed below.
+        // Discard the postponed changes. This also drops the responses that wait for those changes, but the affected
+        // connections are closed below anyway.
         self.postponed = None;
         for (_, connection) in self.connections.iter_mut() {
             if connection.stage != Stage::Word {
@@ -725,13 +730,14 @@ impl State {
         }
     }
 
-    /// Whether some reader tasks are waiting for the replica. Their clients' pings then stay unread in the sockets.
+    /// Whether any reader task is waiting for the replica. While such a task waits, its client's pings stay unread in
+    /// the socket.
     fn keeps_readers_waiting(&self) -> bool {
         !self.waiting_for_send.is_empty() || !self.waiting_for_version.is_empty()
     }
 
-    /// Closes silent connections in two cases. First, a connection without a session has been silent for `patience`.
-    /// Second, a connection with a session has been silent for the session timeout plus `patience`.
+    /// Closes connections that have been silent for too long. Without a session, the limit is `patience`. With a
+    /// session, it is the session timeout plus `patience`.
     ///
     /// In the second case the session must still be alive, because the replica would have closed the connection if the
     /// session had expired. A live session with a silent connection means that the client has moved to another server,
@@ -746,8 +752,8 @@ impl State {
                     target: "client",
                     peer = %connection.peer, session = %connection.session, "connection timed out, closing it"
                 );
-                // Despite its name, this metric also counts silent connections that have a session. Apache does the
-                // same.
+                // The metric's name says "sessionless", but it also counts silent connections that have a session, as
+                // in Apache.
                 self.stats.figures.add(Counter::SessionlessConnectionsExpired, 1);
                 connection.give_up();
             }

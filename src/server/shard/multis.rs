@@ -1,4 +1,4 @@
-//! Limits how much work a shard's `multi` requests give the replica at once.
+//! Limits the amount of `multi` work that a shard passes to the replica at once.
 //!
 //! The replica handles writes in order, and a 1 MB `multi` takes about 30 ms. Without a limit, other clients would wait
 //! for every `multi` that arrived before their own requests. So a shard has only about [`IN_FLIGHT_MAX`] bytes of
@@ -15,10 +15,10 @@ use crate::replica::message::ConnectionId;
 /// to process this amount.
 const IN_FLIGHT_MAX: usize = 256 << 10;
 
-/// A `multi` below this size never waits if its connection has no other unanswered request.
+/// A `multi` smaller than this is forwarded at once, provided that it is its connection's only unanswered request.
 pub(super) const SMALL_BYTES: usize = 4 << 10;
 
-/// The connections whose next request is a `multi` that has to wait, each with the request's size.
+/// A queue of the connections that are waiting to forward a `multi`. Each entry also holds the size of that `multi`.
 #[derive(Debug, Default)]
 pub(super) struct Multis {
     line: VecDeque<(ConnectionId, usize)>,
@@ -77,7 +77,8 @@ impl State {
         if multis.line.is_empty() && multis.admitted.is_empty() {
             return;
         }
-        // Remove paused and closing connections. Otherwise a client that does not read could block all waiting multis.
+        // Remove paused and closing connections from `admitted`. Otherwise a client that does not read its responses
+        // could block all waiting multis.
         let can_run = |own: &Connection| own.stage == Stage::Open && !own.is_paused();
         multis.admitted.retain(|(id, _)| connections.get_mut(id.slot).is_some_and(|own| own.id == *id && can_run(own)));
         while let Some((id, len)) = multis.next(load.multi_bytes.get()) {

@@ -1,26 +1,29 @@
-//! Finishes a batch in slices if it triggers too many watches, and serves other clients between the slices.
+//! Fires a batch's watches in slices if there are too many of them. Other clients are served between the slices.
 //!
-//! One `multi` can trigger millions of watches. When [publishing](super::publish) has visited `watch_visits_max`
-//! of them, it *postpones* the remaining changes. The changes of later batches are postponed too, so that all watches
-//! fire in order. A separate task fires the postponed changes, slice by slice.
+//! One `multi` can trigger millions of watches. After [publishing](super::publish) has visited `watch_visits_max`
+//! watches, the shard *postpones* the remaining changes of the batch. The changes of later batches are postponed too,
+//! so that all watches fire in order. A separate task fires the watches of the postponed changes, slice by slice.
 //!
 //! Meanwhile the shard serves the newest version of the tree to every connection that the postponed changes do not
 //! affect. A connection is affected in these cases:
 //!
 //! - It watches a changed path. It must get the event before any response that shows the change.
 //! - Its next request sets a watch on a changed path. The earlier change must not trigger that watch.
-//! - It waits for the response to a large `multi`. Delaying that response slows down the client that causes the work.
+//! - It waits for the response to a large `multi`. The shard delays that response on purpose, to slow down the client
+//!   that causes the work.
 //! - Its next request is `setWatches`, or it has too many watches to check them all ([`LOOKUPS_MAX`]).
 //!
-//! An affected connection is *held*: the shard executes none of its requests until no postponed change is left. The
-//! slices deliver its responses and run its queued reads, in the same order as without postponing.
+//! An affected connection is *held*: the shard starts none of its new requests until all postponed changes have fired.
+//! The connection still gets responses to its earlier writes and queued reads. The slices produce these responses in
+//! the same order as if nothing had been postponed.
 //!
 //! Postponing hides a burst of work, but it cannot hide a lasting overload. Two rules limit the memory of postponed
 //! batches and the wait of held connections:
 //!
 //! - Once later batches have added a certain amount, the shard fires one postponed change for each new one. The backlog
 //!   then stops growing ([`Shard::slow_down`]).
-//! - After the last slice, the shard postpones nothing for one yield, so that the released connections can run.
+//! - After the last slice, the task yields once more, so that the released connections can run. Until the task resumes,
+//!   the shard postpones no new changes.
 
 use std::collections::{HashSet, VecDeque};
 use std::mem;
@@ -45,19 +48,20 @@ use crate::wire::header::RequestHeader;
 use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
 
-/// For the size of the backlog, a change counts once more for each of this many bytes of its data. The data stays in
-/// memory until the change has fired.
+/// A change adds 1 to the size of the backlog, plus 1 for every `CHANGE_BYTES` bytes of its data. The data counts
+/// because it stays in memory until the change has fired its watches.
 const CHANGE_BYTES: usize = 1024;
 
 /// The maximum number of changes in one slice. Even a change without watchers takes some time.
 const SLICE_CHANGES: usize = 16 << 10;
 
-/// How many watches the shard may compare with the changed paths after each slice or new batch. This takes about 2 ms.
-/// After that, a connection with more than [`FREE_LOOKUPS`] watches counts as affected.
+/// How many watches the shard may compare with the changed paths after each slice or new batch. These comparisons take
+/// about 2 ms. Once this budget is used up, a connection with more than [`FREE_LOOKUPS`] watches is assumed to be
+/// affected.
 const LOOKUPS_MAX: usize = 16 << 10;
 
-/// This many watches of each connection do not count towards [`LOOKUPS_MAX`]. So a client with few watches is always
-/// checked.
+/// The number of watches per connection that do not count towards [`LOOKUPS_MAX`]. So the shard always checks a client
+/// that has few watches.
 const FREE_LOOKUPS: u32 = 64;
 
 /// The postponed work of a shard. It exists only while such work is left.
@@ -70,7 +74,8 @@ pub(super) struct Postponed {
     held: Vec<ConnectionId>,
     /// See [`LOOKUPS_MAX`].
     lookups_left: usize,
-    /// The number of changes that later batches have added. Large changes count several times ([`CHANGE_BYTES`]).
+    /// The number of changes that later batches have added to the backlog. A change with much data is counted as
+    /// several changes ([`CHANGE_BYTES`]).
     added_changes: usize,
 }
 
@@ -79,7 +84,7 @@ struct Unfinished {
     published: Arc<Published>,
     /// The segment's index in `published`.
     index: usize,
-    /// The segment's responses for held connections.
+    /// The responses in this segment that must wait because their connections are held (see the module documentation).
     replies: Vec<Reply>,
     progress: Progress,
 }
@@ -91,7 +96,8 @@ impl Postponed {
         Box::new(Self { segments, changed, unaffected, held, lookups_left: 0, added_changes: 0 })
     }
 
-    /// Whether the connection may execute the request in `frame` now. If not, the connection is held.
+    /// Whether the connection may execute the request in `frame` now. If not, the connection is held: it must wait
+    /// until all postponed changes have fired.
     #[cold]
     pub(super) fn admits(&mut self, connection: &mut Connection, watches: &WatchTable, frame: &[u8]) -> bool {
         // A handshake has no request header.
@@ -114,7 +120,8 @@ impl Postponed {
         self.serve_or_hold(connection, watches, is_affected)
     }
 
-    /// Holds the connection if `is_affected` is true or one of its watches is affected. Returns false if it is held.
+    /// Holds the connection if `is_affected` is true, or if a postponed change affects one of its watches. Returns
+    /// whether the connection may be served now.
     fn serve_or_hold(&mut self, connection: &mut Connection, watches: &WatchTable, is_affected: bool) -> bool {
         if !connection.is_postponed && (is_affected || self.affects_watches(connection.id, watches)) {
             connection.is_postponed = true;
@@ -151,15 +158,16 @@ impl Postponed {
 }
 
 impl Shard {
-    /// Returns how much work a new batch may do before it is postponed. May first fire older postponed changes: see
-    /// [`Self::slow_down`].
+    /// Returns how much work the shard may spend on a new batch before it postpones the batch's remaining changes. This
+    /// call may first fire the watches of changes that were postponed earlier (see [`Self::slow_down`]).
     pub(super) fn allowance_for(self: &Rc<Self>, published: &Published) -> Allowance {
         if self.state.borrow().postponed.is_some() {
             self.slow_down(published);
         }
         let state = self.state.borrow();
-        // If changes are still postponed, the batch joins them and needs no allowance. Otherwise connections were just
-        // released, and must not be held again yet.
+        // While the slice task exists, the batch needs no limit, for one of two reasons. If changes are still
+        // postponed, the whole batch is postponed after them. If none are left, the task has just released the held
+        // connections, and they must not be held again yet.
         if state.has_slice_task {
             return Allowance::UNLIMITED;
         }
@@ -169,8 +177,9 @@ impl Shard {
         }
     }
 
-    /// Counts the changes of a new batch. If later batches have added too many, fires the same number of postponed
-    /// changes. The limit is half of `watch_visits_max`, which is 65,536 changes by default.
+    /// Limits the backlog of postponed changes. Once later batches have added too many changes, this function fires as
+    /// many postponed changes as `published` adds. The threshold is half of `watch_visits_max`, which gives 65,536
+    /// changes by default.
     #[cold]
     fn slow_down(self: &Rc<Self>, published: &Published) {
         let weight = |change: &Change| 1 + change.data_len as usize / CHANGE_BYTES;
@@ -185,8 +194,8 @@ impl Shard {
         }
     }
 
-    /// Postpones the segment at index `first` from the position `progress`, and all later segments of the batch. Answers
-    /// the unaffected connections at once.
+    /// Postpones the rest of the batch, starting at the position `progress` within the segment at index `first`.
+    /// Connections that the postponed changes do not affect are answered at once.
     #[cold]
     pub(super) fn postpone(
         self: &Rc<Self>,
@@ -212,7 +221,8 @@ impl Shard {
         self.state.borrow_mut().postponed = Some(postponed);
     }
 
-    /// Advances to a segment's version, and serves the unaffected connections. Returns the remaining work.
+    /// Switches the shard to the version of the batch's segment at `index`. Serves the connections that the postponed
+    /// changes do not affect. Returns the segment's remaining work.
     fn answer_unaffected(
         self: &Rc<Self>,
         postponed: &mut Postponed,
@@ -257,7 +267,7 @@ impl Shard {
 
     /// The task that runs the slices until no postponed work is left.
     async fn fire_postponed(self: Rc<Self>) {
-        // Keep the slices short, because another client's write waits for several of them.
+        // Keep the slices short, because a write from another client has to wait for several slices.
         let visits = self.options.watch_visits_max.div_ceil(2);
         while self.state.borrow().postponed.is_some() {
             yield_now().await;
@@ -268,7 +278,8 @@ impl Shard {
         self.state.borrow_mut().has_slice_task = false;
     }
 
-    /// Continues the postponed segments until the allowance is used up, and flushes the output.
+    /// Continues to fire the watches of the postponed segments, up to the work limit `allowance`. Then flushes the
+    /// output.
     pub(super) fn fire_slice(self: &Rc<Self>, mut allowance: Allowance) {
         let Some(mut postponed) = self.state.borrow_mut().postponed.take() else { return };
         let (now, newest) = (clock::now(), self.state.borrow().version.clone());
@@ -301,9 +312,12 @@ impl Shard {
 }
 
 impl State {
-    /// Whether `reply` closes its connection now, even if the connection is affected. Without a lease it must, because
-    /// a renewed lease would let stale responses through. With a lease, a `Close` does so if no request is unanswered.
-    /// The connection then misses its postponed events, as with any lost connection.
+    /// Whether `reply` closes its connection now, even if the postponed changes affect that connection. A connection
+    /// that is closed now misses its postponed events, as any lost connection does.
+    ///
+    /// If the lease has expired, `Close` and `Last` must take effect now. Otherwise a renewed lease would let stale
+    /// responses through. If the lease is valid, only `Close` takes effect now, and only if all of the connection's
+    /// requests are answered.
     fn closes_at_once(&mut self, reply: &Reply) -> bool {
         match reply.kind {
             ReplyKind::Close | ReplyKind::Last(_) if self.is_silent => true,
@@ -312,7 +326,7 @@ impl State {
         }
     }
 
-    /// Lets connections that were held execute requests again.
+    /// Releases the `held` connections, so that they can execute requests again.
     fn release(&mut self, held: &[ConnectionId]) {
         for id in held {
             if let Some(connection) = self.connection(*id) {

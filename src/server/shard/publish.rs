@@ -7,10 +7,11 @@
 //! change's events are in the output buffers.
 //!
 //! A batch's total output may not fit in memory, because thousands of clients may have queued a read of a large znode.
-//! So the output is flushed every [`PORTION_BYTES`], and connections with too large a backlog are closed. No other task
-//! runs between the flushes, so the order is unchanged. If a batch has very many watch events, the watchers copy them
-//! later (see [`super::fan_out`]). If it triggers very many watches, it is finished in slices
-//! (see [`super::postponed`]).
+//! So the shard flushes the output every [`PORTION_BYTES`], and closes connections whose backlog is too large. No other
+//! task runs between the flushes, so the order is unchanged.
+//!
+//! If a batch has very many watch events, each watcher copies its events later (see [`super::fan_out`]). If a batch
+//! triggers very many watches, the shard finishes that batch in slices (see [`super::postponed`]).
 
 use std::hint::black_box;
 use std::rc::Rc;
@@ -66,8 +67,9 @@ impl Shard {
         state.make_room(&self.options);
     }
 
-    /// Continues a segment from `progress`: fires its watches, delivers `replies` and runs the queued reads. Returns
-    /// false if the allowance of `fan_out` ran out first. In both cases, `fan_out` holds no events afterwards.
+    /// Continues to process a segment from the position in `progress`: fires its watches, delivers `replies` and runs
+    /// the queued reads. Returns false if the work limit in `fan_out.allowance` is reached before the segment is
+    /// finished. Whatever the result, `fan_out` holds no events afterwards.
     pub(super) fn take_segment<'c>(
         self: &Rc<Self>,
         segment: &'c Segment,
@@ -99,7 +101,8 @@ impl Shard {
     }
 
     /// Fires the watches of `changes`, starting at the index `fired`, and advances that index. Some events may stay
-    /// pending in `fan_out`. If its allowance is used up, sends all pending events and returns false.
+    /// pending in `fan_out`. If the work limit (`fan_out.allowance`) is reached before the last change, this function
+    /// sends all pending events and returns false.
     fn fire<'c>(self: &Rc<Self>, changes: &'c [Change], fired: &mut usize, fan_out: &mut FanOut<'c>) -> bool {
         if self.state.borrow().watches.is_empty() {
             *fired = changes.len();

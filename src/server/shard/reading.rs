@@ -1,7 +1,7 @@
 //! The figures that the web console samples in the background.
 //!
-//! `mntr` reports the same figures, but is too expensive for sampling. It also lists the open files and reads all
-//! quotas, so its cost grows with the number of clients, even on an idle server.
+//! `mntr` reports the same figures, but is too expensive for sampling. In addition to these figures, `mntr` lists the
+//! open files and reads all quotas. So its cost grows with the number of clients, even on an idle server.
 
 use std::sync::Arc;
 

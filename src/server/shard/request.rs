@@ -31,7 +31,8 @@ use super::rounds::{OVERRUN_MAX, Rounds, large_len, round_cost};
 use super::serve::Flow;
 use super::{Shard, State};
 
-/// Maximum number of requests handled between two clock reads. A clock read costs about a tenth as much as a request.
+/// The shard checks the clock again after at most this many requests. Checking the clock costs about a tenth as much as
+/// handling a request.
 const UNTIMED_MAX: u32 = 16;
 
 /// Maximum number of characters of an unknown authentication scheme's name that are logged. The limit is needed because
@@ -42,8 +43,8 @@ const SCHEME_LOGGED_MAX: usize = 32;
 const LEN: usize = 4;
 
 impl Shard {
-    /// Handles the requests in the buffer `received` and removes them from it. `now` is their arrival time. Stops when
-    /// the clock reaches `turn_end`, but never before the first request.
+    /// Handles the requests in the buffer `received` and removes them from the buffer. `now` is their arrival time.
+    /// Stops when the clock reaches `turn_end`, but this deadline never applies to the first request.
     pub(super) fn take(&self, slot: u32, received: &mut Received, now: Instant, turn_end: Instant) -> Flow {
         let state = &mut *self.state.borrow_mut();
         let is_held = turn_end > state.lease;
@@ -81,8 +82,8 @@ impl Shard {
                 untimed = 0;
                 let now = clock::now();
                 if now >= turn_end {
-                    // Count the client as alive. The server is causing this delay, and the client's pings may still be
-                    // waiting in the buffer.
+                    // Treat the client as alive. Its pings may be waiting unprocessed in the buffer, and that delay is
+                    // the server's fault.
                     connection.heard = now;
                     break Flow::Yield;
                 }
@@ -148,7 +149,8 @@ impl Shard {
     }
 }
 
-/// The argument of a four-letter command; `None` until it is complete. Only `stmk` has one.
+/// Returns the argument of a four-letter command, or `None` if it has not arrived completely. Only `stmk` takes an
+/// argument. For all other commands, the result is an empty slice.
 fn argument_of(word: Word, rest: &[u8]) -> Option<&[u8]> {
     rest.get(..if word == Word::Stmk { STMK_ARGUMENT_LEN } else { 0 })
 }
@@ -174,8 +176,8 @@ fn wait_for_turn(
     (slot, frame): (u32, &[u8]),
     is_long: bool,
 ) -> Option<Flow> {
-    // Do not queue a large read. All queued reads run together when the write before them completes, so large ones
-    // would stall the shard.
+    // A large read must not join the connection's queue, so it pauses the connection until that queue is empty. Queued
+    // reads all run together when the write before them completes, so large ones would stall the shard.
     let is_heavy = is_long || !connection.queue().is_empty() && large_len(version, frame).is_some();
     connection.waits_with_long_read = is_heavy && connection.stage == Stage::Open;
     if connection.waits_with_long_read && !connection.queue().is_empty() {
@@ -213,9 +215,11 @@ fn adds_to_queue(connection: &Connection, frame: &[u8]) -> bool {
 }
 
 impl State {
-    /// Records timestamps for the latency metrics after a group of requests has been parsed, and returns the current
-    /// time. `requests` is their number and `received` is their arrival time. The reads among them are already
-    /// answered. The others are in the batch for the replica, starting at index `handed_before`.
+    /// Updates the latency metrics after a group of requests has been parsed, and returns the current time. `requests`
+    /// is the size of the group, and `received` is its arrival time.
+    ///
+    /// The group's reads are already answered. Its other requests are in the batch for the replica, starting at index
+    /// `handed_before`.
     fn handed_on(&mut self, handed_before: usize, requests: u64, received: Instant) -> Instant {
         let now = clock::now();
         self.stats.stages.record_n(latency::Stage::Decode, now.since(received), requests);

@@ -70,14 +70,15 @@ impl Rounds {
         self.bytes >= ROUND_BYTES
     }
 
-    /// Whether this connection has waited in line and was admitted to the current round. If so, it may produce a large
-    /// response even though the round is full. Each admission is valid for one call.
+    /// Whether the connection in `slot` has waited in line and was admitted to the current round. If so, it may produce
+    /// a large response even though the round is full. This call uses up the admission.
     pub(super) fn take_turn(&mut self, slot: u32) -> bool {
         let turn = self.turns.iter().position(|turn| *turn == slot);
         turn.map(|turn| self.turns.swap_remove(turn)).is_some()
     }
 
-    /// Records the estimated response size of the connection that is about to queue for a later round.
+    /// Stores `len`, the estimated size of a connection's next response. That connection is about to wait in line for a
+    /// later round.
     pub(super) fn wants(&mut self, len: usize) {
         self.wanted = len;
     }
@@ -106,9 +107,9 @@ impl Rounds {
 }
 
 impl State {
-    /// Marks the round as full after a slow read has overrun its time slice. If the connection has more requests, it
-    /// must join the line of waiting connections. Merely yielding would let it bypass the line and run another slow
-    /// read in every round.
+    /// Marks the round as full, because a slow read has overrun its time slice. If the connection has more requests, it
+    /// must join the line of waiting connections. If it only yielded, it would bypass the line and could run another
+    /// slow read in every round.
     pub(super) fn charge_overrun(&mut self, flow: Flow) -> Flow {
         self.turn.round_bytes += ROUND_BYTES;
         if flow != Flow::Yield {
@@ -161,9 +162,11 @@ impl Shard {
 }
 
 /// How many bytes the response to a read adds to the round. Small responses add nothing, so that they never fill a
-/// round. A full round is costly, because every read then needs a second lookup to estimate its response size.
+/// round. Filling a round has a cost: while the round is full, every read needs a second lookup to estimate its
+/// response size.
 pub(super) fn round_cost(len: usize, err: ErrorCode) -> usize {
-    // A response counts as large from the size of the shortest list of `LARGE_CHILDREN` names: 4 bytes per name.
+    // A response is large if it is at least as long as the shortest possible list of `LARGE_CHILDREN` names. Each name
+    // takes at least 4 bytes, for its length field.
     if len >= LARGE_CHILDREN * size_of::<i32>() {
         return len;
     }
@@ -172,7 +175,8 @@ pub(super) fn round_cost(len: usize, err: ErrorCode) -> usize {
     if err == ErrorCode::SYSTEM_ERROR { ROUND_BYTES } else { 0 }
 }
 
-/// The estimated size of a request's response, if it may be large.
+/// Estimates the size in bytes of the response to the request in `frame`. Returns `None` unless the response may be
+/// large.
 pub(super) fn large_len(view: &View, frame: &[u8]) -> Option<usize> {
     let mut reader = Reader::new(frame);
     let header = RequestHeader::decode(&mut reader).ok()?;

@@ -27,8 +27,8 @@ use super::{Door, Shard, SharedCounts, State};
 struct Permit(Arc<SharedCounts>);
 
 impl Permit {
-    /// Takes a permit. If the limit is reached, calls `gives_way` to evict another handshake, and returns `None` if
-    /// that fails.
+    /// Takes a permit. If `max` handshakes are already running, calls `gives_way` to evict one of them. Returns `None`
+    /// if the eviction fails.
     fn take(shared: &Arc<SharedCounts>, max: u32, gives_way: impl FnOnce() -> bool) -> Option<Self> {
         let place = Self(shared.clone());
         // If no permit is granted, `place` is dropped, which decrements the counter again.

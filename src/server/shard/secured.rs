@@ -11,8 +11,8 @@
 use crate::tls::Session;
 use crate::tls::session::RECORD_MAX;
 
-/// Encryption pauses after this many bytes of responses, until the socket has accepted them. The last TLS record may
-/// exceed the limit.
+/// The number of response bytes to encrypt in one step. The next step waits until the socket has accepted the encrypted
+/// bytes. The last TLS record of a step may extend past this limit.
 pub(super) const SEAL_MAX: usize = 256 << 10;
 
 /// A connection's TLS session and its unsent TLS records. A writer task runs until all of these records are sent.
@@ -32,8 +32,10 @@ impl Secured {
     }
 
     /// Returns the next bytes for the socket. If no TLS records are waiting to be sent, it first encrypts the next
-    /// piece of `plain`. To keep the cost per byte constant, already encrypted bytes are removed from `plain` only when
-    /// they make up at least half of it.
+    /// piece of `plain`.
+    ///
+    /// Bytes that were already encrypted stay in `plain` until they make up at least half of it. Removing them moves
+    /// the remaining bytes, so this delay keeps the cost per byte constant.
     pub(super) fn unsent(&mut self, plain: &mut Vec<u8>) -> &mut Vec<u8> {
         if self.sealed.is_empty() {
             self.seal(plain);
@@ -94,9 +96,9 @@ impl Secured {
     }
 }
 
-/// The length of the first frame in `plain`. The output of a four-letter command counts as one frame, although it has
-/// no length prefix. This needs no special case: the first four bytes of the text, read as a length, exceed the
-/// buffer's size, and no frame follows the text.
+/// The length of the first frame in `plain`. The output of a four-letter command has no length prefix, but it counts as
+/// one frame without a special case. Its first four bytes, read as a length, exceed the size of `plain`, so the result
+/// is all of `plain`. That is correct because no frame follows the output.
 fn frame_len(plain: &[u8]) -> usize {
     let len = plain.first_chunk().map_or(u32::MAX, |head| u32::from_be_bytes(*head));
     plain.len().min(4 + len as usize)

@@ -125,7 +125,8 @@ impl Shard {
         if is_secured { self.read_records(slot, stream, bytes).await } else { stream.read(bytes).await }
     }
 
-    /// Counts a dropped connection, unless the client closed its session or the server was closing the connection.
+    /// Increments the counter of dropped connections. A connection does not count as dropped if the client closed its
+    /// session, or if the server was already closing the connection.
     fn count_drop(&self, slot: u32) {
         let state = &mut *self.state.borrow_mut();
         let Some(connection) = state.connections.get_mut(slot) else { return };
@@ -157,12 +158,13 @@ impl Shard {
             }
             match self.open_records(slot, &records, bytes) {
                 None => return Ok(0),
-                // The input held no plaintext, only a partial record or a TLS protocol message. Flush, because TLS may
-                // have a reply to send.
+                // The input yielded no plaintext: it was only a partial record or a TLS protocol message. The TLS layer
+                // may still have a reply to send, so end the turn to flush the output.
                 Some(0) => {
                     self.clone().end_turn();
                     if !has_waited {
-                        // Yield, or a client that sends empty TLS records forever would block the shard.
+                        // Without this yield, a client could block the shard by sending an endless stream of empty TLS
+                        // records.
                         yield_now().await;
                     }
                 }
@@ -187,7 +189,8 @@ impl Shard {
         match resumed.or(read).await {
             None => {}
             Some(Ok(len @ 1..)) => _ = self.hear_client(slot, len),
-            // End of stream or an error. The next read detects it again, after the earlier requests are answered.
+            // The stream has ended or the read has failed. Ignore that for now: the next read gets the same result,
+            // after the earlier requests are answered.
             Some(_) => self.paused_while(slot, Connection::is_paused).await,
         }
     }
@@ -241,7 +244,8 @@ impl Shard {
             state.watches.drop_watcher(State::watcher(slot));
             state.connections.remove(slot).is_some_and(|mut connection| {
                 if let Some(tls) = connection.tls.as_mut().filter(|_| !connection.is_writing) {
-                    // Try once to send the remaining TLS records and `close_notify`. They are not worth waiting for.
+                    // Try once to send the remaining TLS records and `close_notify`. Do not wait if the socket is full:
+                    // they are not important enough.
                     let _ = stream.try_write(&tls.last_records());
                 }
                 state.outgoing.items.extend(connection.unheard());
@@ -311,7 +315,8 @@ impl Shard {
         }
         let stream = connection.stream.clone();
         if connection.deferred.as_ref().is_some_and(|deferred| deferred.is_long()) {
-            // Copying even one slice for each of hundreds of watchers would make this turn too long.
+            // Leave the copying of the deferred events to a separate task. There may be hundreds of watchers, so
+            // copying even one slice for each of them here would make this turn too long.
             connection.is_writing = true;
             connection.book_held();
             state.shed(&self.options);
@@ -369,8 +374,8 @@ impl Shard {
         if connection.stage != Stage::Ending {
             connection.resume();
         } else if connection.stream.is_being_read() {
-            // Interrupt the reader task, which would wait forever if the client stays idle after `closeSession`. The
-            // task removes the connection and its watches before the client sees the socket close.
+            // Interrupt the reader task, which would otherwise wait forever if the client stays idle after
+            // `closeSession`. The task removes the connection and its watches before the client sees the socket close.
             connection.stream.shutdown_read();
         } else {
             connection.wake_reader();
@@ -394,7 +399,7 @@ impl Shard {
                     return;
                 }
                 let mut bytes = std::mem::take(connection.unsent(&self.options.auth, &mut state.stats));
-                // A slow client may keep this buffer alive for a long time, so free its unused capacity. That can be
+                // A slow client may keep this buffer alive for a long time, so free the unused capacity, which can be
                 // half of the buffer.
                 bytes.shrink_to_fit();
                 connection.in_writer = bytes.len();
@@ -418,8 +423,9 @@ impl Shard {
         }
     }
 
-    /// Waits until a writer task may copy its next slice of shared events. Hundreds of connections may each copy
-    /// megabytes without ever blocking on a socket, so only a few of them continue between two polls for I/O.
+    /// Waits until a writer task may copy its next slice of shared events. Hundreds of writer tasks could each copy
+    /// megabytes without ever blocking on a socket, which would delay I/O. This function therefore lets only a few of
+    /// them continue between two polls for I/O.
     async fn wait_to_copy(&self) {
         let _permit = self.copiers.acquire().await;
         yield_now().await;

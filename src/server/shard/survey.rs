@@ -30,7 +30,7 @@ const PATH_OVERHEAD_BYTES: usize = 64;
 pub enum Survey {
     /// All connections.
     Connections,
-    /// The watched paths that contain this text.
+    /// All watched paths that contain the given text as a substring.
     Watches(String),
     /// The paths that one session watches.
     WatchesOf(SessionId),

@@ -9,7 +9,7 @@ use crate::latency::Stage;
 use crate::time::Instant;
 use crate::wire::op::OpCode;
 
-/// The capacity of `Turn::answered` that is kept between turns, in entries.
+/// Between turns, `Turn::answered` keeps capacity for at most this many entries.
 const KEEP: usize = 4096;
 
 #[derive(Debug, Default)]

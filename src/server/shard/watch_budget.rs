@@ -1,6 +1,8 @@
-//! Limits the memory of all watches. Beyond the limit, the connection with the most watches is closed.
+//! Limits the total memory that watches use. When the limit is exceeded, the shard closes the connection with the most
+//! watches.
 //!
-//! Rejecting new watches instead would let one client fill the budget and make all other clients fail.
+//! The alternative would be to reject new watches at the limit. But then one client could use up the budget, and all
+//! other clients would fail to set watches.
 
 use std::sync::atomic::Ordering;
 
@@ -41,7 +43,7 @@ impl State {
             return;
         }
         let held = |slot| self.watches.bytes_of(Self::watcher(slot));
-        // Closing connections are still removing their watches, so count those watches as freed.
+        // A connection that is already closing will soon have removed its watches, so count them as freed.
         let closing = self.connections.iter().filter(|(_, connection)| connection.stage == Stage::Ending);
         let mut freed: usize = closing.map(|(slot, _)| held(slot)).sum();
         while freed < excess {

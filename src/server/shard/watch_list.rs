@@ -1,5 +1,5 @@
-//! A copy of a shard's data watches, for `wchc`, `wchp` and `wchs`. A shard can have millions, so it copies them in
-//! slices and serves its clients in between.
+//! A copy of a shard's data watches, for `wchc`, `wchp` and `wchs`. A shard can have millions of watches, so it copies
+//! them in slices and serves its clients between the slices.
 
 use crate::ids::SessionId;
 use crate::watch::{WatchTable, Watcher};
@@ -10,8 +10,9 @@ const SLICE_WORK: usize = 4096;
 /// The approximate memory use of one formatted watch in bytes, not counting its path.
 const ENTRY_BYTES: usize = 64;
 
-/// Watched paths with their sessions. The list is built on the shard's thread but freed on another thread. Freeing many
-/// small allocations from there would keep the shard's allocator locked, so the whole list uses only three allocations.
+/// A list of watched paths and their sessions. It is built on the shard's thread but freed on another thread. If that
+/// other thread freed many small allocations, it would keep the shard's allocator locked. The whole list therefore uses
+/// only three allocations.
 #[derive(Debug, Default)]
 pub(super) struct WatchList {
     text: String,

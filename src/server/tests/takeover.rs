@@ -1,4 +1,4 @@
-//! Attackers that know a session's id try to take the session over.
+//! Tests in which an attacker knows a session's id and tries to take over that session.
 
 use std::net::SocketAddr;
 
@@ -82,8 +82,8 @@ fn a_standalone_server_prevents_session_hijacking() {
 fn every_ensemble_member_prevents_session_hijacking() {
     let ensemble = Ensemble::builder(3).temporary().start().expect("starts");
     let members = [0, 1, 2].map(|index| ensemble.member(index).address());
-    // `map` opens a session on every member before the loop starts, so all members are serving by then. A member that
-    // is still synchronizing would refuse even the owner of a session.
+    // All members must be serving, because a member that is still synchronizing would refuse even the owner of a
+    // session. `members.map(protected)` ensures this: it opens a session on every member before the first iteration.
     for (owner, ConnectResponse { session, password, .. }) in members.map(protected) {
         assert!(members.iter().all(|member| come(*member, session, apaches(session)).is_none()));
         assert!(is_served(&owner));

@@ -8,7 +8,8 @@ use crate::watch::{Tables, WatchKind, WatchTable, Watcher, WatcherType};
 use crate::wire::request::PathKindRequest;
 use crate::wire::watch_event::{EventType, decode_event};
 
-/// Each client mostly uses the znodes of its own group, so that the changes of other clients often do not affect it.
+/// The number of clients. Each client has its own group of znodes and mostly uses that group. So a client is often not
+/// affected by the changes of other clients.
 const CLIENTS: usize = 6;
 const ZNODES_PER_GROUP: usize = 4;
 const ROUNDS: usize = 150;
@@ -173,7 +174,8 @@ fn events_and_responses_are_in_exact_order_while_changes_are_postponed() {
     run(400);
 }
 
-/// Each slice fires one change, so the `multi` is finished only after tens of thousands of slices.
+/// In this test, each slice fires the watches of only one change. The `multi` therefore takes tens of thousands of
+/// slices to finish.
 #[test]
 fn an_unaffected_watcher_is_served_while_changes_are_postponed() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -181,7 +183,8 @@ fn an_unaffected_watcher_is_served_while_changes_are_postponed() {
     let [writer, affected, other] = [(); 3].map(|()| connect(&server));
     exchange(&affected, vec![Request::Watch("/0/0".to_owned(), WatchKind::Persistent)]);
     let before = exchange(&other, vec![Request::Watch("/1".to_owned(), WatchKind::PersistentRecursive)])[0].zxid;
-    // A busy machine may pause this thread until all slices are done, so try several times.
+    // Try several times. On a busy machine, this thread may be paused until the shard has fired all slices of the
+    // postponed changes. The attempt then misses the early response.
     let is_served_early = |_| {
         let mut out = Vec::new();
         put(&mut out, &Request::Set(vec!["/0/0".to_owned(); 40_000]));
@@ -200,7 +203,8 @@ fn an_unaffected_watcher_is_served_while_changes_are_postponed() {
     server.stop();
 }
 
-/// The writer's requests are small, so it is not held, and its changes arrive faster than the slices fire them.
+/// The writer sends only small requests, so the shard does not hold (pause) its connection. Its changes therefore
+/// arrive faster than the shard fires their watches, slice by slice. The held watcher must still get a response.
 #[test]
 fn a_held_watcher_is_served_although_changes_keep_coming() {
     let folder = tempfile::tempdir().expect("a folder");

@@ -7,7 +7,7 @@ use flate2::read::MultiGzDecoder;
 use crate::storage::disk::{Disk, DiskError, FileId};
 use crate::storage::error::StorageError;
 
-/// Bytes read from the disk at once.
+/// The number of bytes to read from the disk at a time.
 const PIECE_LEN: usize = 256 << 10;
 
 /// File extensions of compressed snapshots (`snapshot.compression.method`).

@@ -69,8 +69,8 @@ pub fn snapshot(
     show: &mut dyn FnMut(SnapshotItem<'_>),
 ) -> Result<bool, StorageError> {
     let len = disk.list()?.iter().find(|entry| entry.name == name).map_or(0, |entry| entry.len);
-    // An import skips the znodes that were created while the snapshot was written, because the log recreates them. A
-    // dump replays no log, so it must load them.
+    // An import skips the znodes that were created while the snapshot was being written, because replaying the log
+    // recreates them. A dump does not replay the log, so it must load those znodes from the snapshot.
     let read = snap_file::read(disk, name, (zxid, Zxid::ZERO), tree::Options::default(), &mut |_| {});
     let Snapshot { tree, sessions, .. } = match read {
         Ok(snapshot) => snapshot,

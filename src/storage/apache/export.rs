@@ -123,8 +123,8 @@ pub fn export(
     if how.is_member {
         write_epochs(target, epochs, zxid)?;
     }
-    // Our snapshot may contain uncommitted changes, and Apache cannot truncate changes inside a snapshot. So copy the
-    // files that we imported from Apache instead, if possible.
+    // Our snapshot may contain uncommitted changes, and Apache cannot truncate changes inside a snapshot. So, if
+    // possible, do not convert the snapshot. Copy the original files that we imported from Apache.
     let copied = match imported.filter(|_| how.is_member && snapshot == Some(zxid)) {
         Some(imported) => copy_imported(imported, (zxid, digest), how, target, progress)?,
         None => None,
@@ -141,9 +141,9 @@ fn write_failed(file: &str) -> impl Fn(io::Error) -> ExportError {
 }
 
 fn write_epochs(target: &mut dyn Target, epochs: Epochs, last: Zxid) -> Result<(), ExportError> {
-    // After a crash while synchronizing with a leader, the last zxid may have an epoch above `current`. Apache would
-    // refuse to start, so raise `current`. This is safe: a log that contains a transaction of an epoch also contains
-    // all history before that epoch.
+    // If the server crashed while synchronizing with a leader, the epoch of its last zxid may be above `current`.
+    // Apache would refuse to start, so raise `current` to that epoch. This is safe: a log that contains a transaction
+    // of an epoch also contains all history before that epoch.
     let current = epochs.current.max(last.epoch());
     for (name, epoch) in [(ACCEPTED_NAME, epochs.accepted.max(current)), (CURRENT_NAME, current)] {
         let write = |mut out: Box<dyn Write>| out.write_all(epoch.0.to_string().as_bytes()).and_then(|()| out.flush());
@@ -184,9 +184,9 @@ fn convert(
     log.finish()
 }
 
-/// Exports by copying the snapshot and the valid log records from the Apache folder that our data was imported from.
-/// The files are copied only if replaying them gives our current state, that is, the zxid `last` and the tree digest
-/// `digest`. Returns the number of records after the snapshot, or `None` if nothing was written.
+/// Exports by copying files from the Apache folder that our data was imported from. The snapshot and the valid log
+/// records are copied only if replaying them gives our current state: the zxid `last` and the tree digest `digest`.
+/// Returns the number of records after the snapshot, or `None` if nothing was written.
 fn copy_imported(
     Imported { snapshots, logs }: Imported<'_>,
     (last, digest): (Zxid, u64),

@@ -1,8 +1,8 @@
 //! Recovers Apache's data folder: loads the newest valid snapshot and replays the log.
 //!
 //! The result equals Apache's state after a restart on the same files (`FileTxnSnapLog.restore`), including sessions
-//! and zxid. Damage that loses no transaction, such as a torn tail, is tolerated even where Apache refuses to start.
-//! Missing data that Apache ignores is reported in [`Found::doubts`].
+//! and zxid. This module tolerates damage that loses no transaction, such as a torn tail, even if Apache would refuse
+//! to start. Where Apache would ignore missing data, this module reports the loss in [`Found::doubts`].
 
 mod error;
 mod replay;
@@ -38,7 +38,8 @@ pub struct Options {
     pub tree: tree::Options,
     /// How to handle a corrupted record.
     pub damage: Damage,
-    /// Whether a log is assumed to hold the whole history if the folder has no snapshot (`snapshot.trust.empty`).
+    /// Whether to accept a folder that has a log but no snapshot (`snapshot.trust.empty`). The log is then assumed to
+    /// hold the whole history.
     pub trusts_empty: bool,
 }
 
@@ -56,7 +57,8 @@ pub struct Found {
     pub logs: usize,
     /// Problems that did not stop the import, but may mean that data is missing.
     pub doubts: Vec<String>,
-    /// Damage that loses no acknowledged transaction, such as a torn tail.
+    /// Descriptions of harmless damage, such as a torn write at the end of a log. No acknowledged transaction was lost
+    /// to this damage.
     pub warnings: Vec<String>,
     /// Ephemerals that were deleted because their session no longer exists.
     pub deleted_ephemerals: usize,
@@ -199,8 +201,9 @@ impl Folder<'_> {
         let last = found.tree.view().zxid();
         match found.digests {
             Digests { last_matches: Some(false), matched: None } => Err(ReadError::Diverged { last }),
-            // The digests last agreed in an earlier epoch. The log may lack the last records of that epoch, because
-            // zxids do not reveal a gap at the end of an epoch.
+            // The last digest is wrong, and the last matching digest is from an earlier epoch. The final records of
+            // that epoch may be missing from the log. The zxids would not reveal such a gap, because the counter
+            // restarts in each epoch.
             Digests { last_matches: Some(false), matched: Some(matched) } if matched.epoch() < last.epoch() => {
                 drop(found);
                 let doubt = format!(
@@ -211,8 +214,9 @@ impl Folder<'_> {
                 found.iter_mut().for_each(|found| found.doubts.push(doubt.clone()));
                 Ok(found)
             }
-            // Either the digests match, or the zxids prove that no transaction is missing since they last matched. In
-            // the second case every member computes this same tree, so Apache's leader must have logged a wrong digest.
+            // Either the digests match, or they differ but last matched in this same epoch. In the second case, the
+            // zxids prove that no transaction is missing. Every member then computes this same tree, so Apache's leader
+            // must have logged a wrong digest.
             _ => Ok(Some(found)),
         }
     }
@@ -234,10 +238,11 @@ impl Folder<'_> {
         self.read(Damage::CutAt(cut), Zxid::MAX)
     }
 
-    /// Loads the newest snapshot that has no change after `newest_max`, and replays the log on top of it. Apache's
-    /// snapshots can contain znodes that were created after the snapshot's zxid. The first pass skips these znodes,
-    /// because replaying the log should create them. If the log has a gap, their transactions may be missing. In that
-    /// case, a second pass reloads the snapshot and keeps the znodes that were created after the gap began.
+    /// Loads the newest snapshot that has no change after `newest_max`, and replays the log on top of it.
+    ///
+    /// Apache's snapshots can contain znodes that were created after the snapshot's zxid. At first this function skips
+    /// these znodes, because replaying the log should create them. But if the log has a gap, their transactions may be
+    /// missing. The function then loads the snapshot again, and keeps the znodes that were created after the gap began.
     fn read(&mut self, damage: Damage, newest_max: Zxid) -> Result<Option<Found>, ReadError> {
         let cut = if let Damage::CutAt(cut) = damage { cut } else { Zxid::MAX };
         let mut followed_through = self.log_end.min(cut);
@@ -254,9 +259,10 @@ impl Folder<'_> {
     }
 
     /// Loads the newest valid snapshot that meets two conditions: its zxid is at most `cut`, and it contains no change
-    /// after `newest_max`. If there is no snapshot and `trusts_empty` is set, starts from an empty tree. Skips the
-    /// znodes that were created after the snapshot's zxid and up to `followed_through`, because the caller expects the
-    /// log to create them.
+    /// after `newest_max`. If there is no snapshot and `trusts_empty` is set, the result is an empty tree.
+    ///
+    /// A fuzzy snapshot may contain znodes that were created after its zxid. Those created up to `followed_through` are
+    /// skipped, because the caller expects the log to create them.
     fn start(
         &mut self,
         cut: Zxid,
@@ -304,15 +310,15 @@ impl Folder<'_> {
                 return Err(damage.into());
             }
             // If the damaged snapshot came from a leader, it may hold changes that are not in this log. The log is
-            // known to replace it only if the replay applied the snapshot's zxid, or if the digests were equal at or
-            // after that zxid.
+            // known to have them in only two cases. Either the replay applied the transaction with the snapshot's zxid,
+            // or the digests matched at or after that zxid.
             let is_replaced = awaited.is_none() || digests.matched >= Some(zxid);
             let list = if is_replaced { &mut warnings } else { &mut doubts };
             list.push(format!("{damage}: using an older snapshot and the log"));
         }
         let last = applied.tree.view().zxid();
-        // A member of a new ensemble has no log yet. Do not report possible data loss in that case, because the member
-        // would then be unable to vote.
+        // A member of a new ensemble has no log yet. Do not report its missing log as possible data loss, because such
+        // a report would prevent the member from voting.
         let is_unused_member = self.options.damage == Damage::StopBefore
             && last.counter() == 0
             && start.newest.counter() == 0
@@ -330,7 +336,8 @@ impl Folder<'_> {
             ));
         }
         let deleted_ephemerals = end_lost_sessions(&mut applied)?;
-        // Withdraw the key from which we derive session passwords: Apache did not use it for the imported sessions.
+        // Withdraw the key from which this server derives session passwords. Apache did not use that key for the
+        // passwords of the imported sessions.
         applied.tree.change_session_key(KeyChange::Withdraw);
         Ok(Found {
             tree: applied.tree,
@@ -349,17 +356,19 @@ impl Folder<'_> {
 }
 
 /// Deletes ephemerals whose session is in neither the snapshot nor the log, as an Apache server does when it starts.
-/// Returns the number of deleted znodes. Fails without deleting anything if some of these znodes are really TTL znodes.
-/// A TTL znode looks like an ephemeral when extended types are disabled. It is recognized by its `ephemeralOwner`,
-/// which starts with 0xff and 16 zero bits.
+/// Returns the number of deleted znodes.
+///
+/// When extended types are disabled, a TTL znode looks like one of these ephemerals. Its `ephemeralOwner` identifies
+/// it: the value starts with 0xff and 16 zero bits. If this function finds a TTL znode among the ephemerals, it fails
+/// and deletes nothing.
 pub(super) fn end_lost_sessions(applied: &mut Applied) -> Result<usize, ReadError> {
     const EXTENDED: OwnerOptions = OwnerOptions { extended_types: true, emulate_353: false };
     let view = applied.tree.view();
     let lost: Vec<SessionId> =
         view.ephemeral_sessions().filter(|session| !applied.sessions.contains_key(session)).collect();
     let count = |session: &SessionId| view.ephemeral_count_of(*session);
-    // A session id of server 255 starts with 0xff, like a TTL owner. The two still differ: the session id continues
-    // with a timestamp, not with 16 zero bits.
+    // A session id from server 255 starts with 0xff, like the `ephemeralOwner` of a TTL znode. It is still not mistaken
+    // for a TTL, because its 0xff is followed by a timestamp, not by 16 zero bits.
     let ttls = lost.iter().filter(|session| OwnerKind::of(session.0, EXTENDED) == OwnerKind::Ttl).map(count).sum();
     if ttls > 0 {
         return Err(ReadError::TtlDisabled(ttls));

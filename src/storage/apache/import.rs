@@ -1,4 +1,4 @@
-//! Writes a state imported from Apache ZooKeeper to this server's empty data folder.
+//! Imports the state of an Apache ZooKeeper server by writing it to this server's empty data folder.
 //!
 //! The state is installed like a snapshot from a leader. The import takes effect when the first log segment gets its
 //! final name. If the power fails before that, this server's folder has no data, and the next start repeats the import.
@@ -39,7 +39,7 @@ pub struct Import {
 /// state.
 ///
 /// # Errors
-/// If the disk fails. Our folder then has all of the data or none.
+/// If the disk fails. Our folder then holds either all of the imported data or none of it.
 pub fn install(
     disk: &mut dyn Disk,
     import: Import,
@@ -62,9 +62,8 @@ pub fn install(
     origin::save(disk, &Origin { apache, own })
 }
 
-/// Replaces the state stored in `log` with `source`, and starts a new log with the id `log_ids[1]`. After an inner
-/// error (`Ok(Err(_))`), the old state is unchanged. After an outer error, the folder may have the old or the new
-/// state.
+/// Replaces the state stored in `log` with `source`, and starts a new log with the id `log_ids[1]`. After `Ok(Err(_))`,
+/// the old state is unchanged. After `Err(_)`, the disk may hold either the old or the new state.
 pub(super) fn install_state(
     disk: &mut dyn Disk,
     source: ImageSource,

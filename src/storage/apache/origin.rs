@@ -34,7 +34,7 @@ const MAGIC: &[u8; 8] = b"zoorigin";
 const VERSION: u32 = 1;
 const CRC: usize = 76;
 
-/// A summary of Apache's folder that changes when Apache writes to it.
+/// A summary of Apache's folder. The summary changes when Apache writes to the folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Standing {
     /// The epoch in Apache's `acceptedEpoch` file, if that file exists.

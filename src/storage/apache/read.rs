@@ -154,8 +154,9 @@ impl SnapReader {
         }
     }
 
-    /// Creates a reader for a snapshot file. The caller will replay transactions up to the zxid `followed_through`.
-    /// Znodes created after that zxid are loaded from the snapshot, because no replayed transaction would create them.
+    /// Creates a reader for a snapshot file. The caller will replay transactions up to the zxid `followed_through`. A
+    /// fuzzy snapshot may contain znodes that were created after `followed_through`. The reader loads those znodes,
+    /// because no replayed transaction would create them.
     pub fn of_file(options: tree::Options, zxid: Zxid, followed_through: Zxid, limits: Limits) -> Self {
         Self { followed_through, is_signed: false, ..Self::new(options, zxid, limits) }
     }

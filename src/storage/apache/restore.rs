@@ -96,8 +96,8 @@ impl State {
         tree.apply(&header, &Txn::Error { err: ErrorCode::OK }, &mut Vec::new());
         // Clear the configuration, which may list another ensemble's members. A member writes its own at startup.
         tree.set_config(b"", Zxid::ZERO, WallTime(0), &mut Vec::new());
-        // Withdraw the key from which this server derives session passwords. Sessions that Apache's server created do
-        // not use it.
+        // Withdraw the key from which this server derives session passwords. The snapshot may hold sessions that
+        // Apache's server created, and their passwords are not derived from that key.
         tree.change_session_key(KeyChange::Withdraw);
         let mut applied = Applied::new(tree, sessions);
         end_lost_sessions(&mut applied).map_err(|error| unusable(error.to_string()))?;
@@ -126,8 +126,10 @@ pub fn fingerprint(view: &View) -> u64 {
 }
 
 /// Replaces the state stored in `log` with `state`. `epochs` are the server's saved epochs, or `None` on a standalone
-/// server. There are two log ids: `plan.log_id` is for the new log, and `log_id` is for the old log. `log_id` is
-/// random, and is used only if the old log is empty.
+/// server.
+///
+/// The new log gets the id `plan.log_id`. The parameter `log_id` is a random id that is given to the old log only if
+/// that log is empty.
 ///
 /// # Errors
 /// If the disk fails. In that case, the server must not start until `install` has been called again and has succeeded.
@@ -156,8 +158,8 @@ pub fn install(
         }
     }
     if epochs.is_some() {
-        // Save the history id separately, so that a full disk causes an error. On a full disk, `epochs::save` would
-        // silently keep the old id.
+        // Save the history id with `epochs::save_history`, which returns an error if the disk is full. `epochs::save`
+        // would silently keep the old id in that case.
         epochs::save_history(disk, plan.history)?;
         epochs::save(disk, EpochChange { current: Some(Epoch(0)), in_doubt: Some(false), ..EpochChange::default() })?;
     }

@@ -1,5 +1,5 @@
 //! Reads Apache's `snapshot.<zxid>` files (`FileSnap`). The file's body has the same format as the state that a leader
-//! sends after a SNAP packet, except that it lacks the final signature. The file layout is:
+//! sends after a SNAP packet. It lacks only the final signature, "BenWasHere". The file layout is:
 //!
 //! ```text
 //! i32 "ZKSN", i32 version 2, i64 -1
@@ -59,8 +59,10 @@ pub(super) fn read(
 /// Reads an uncompressed snapshot file from a stream. It needs memory only for the tree, one record and a 256 KiB
 /// buffer.
 ///
-/// The caller replays the log from `zxid` up to `log_end`. Znodes created in that range are not loaded, because the
-/// replay creates them. `name` appears in errors. `progress` receives the number of bytes read.
+/// The caller replays the log from `zxid` up to `log_end`. Apache's snapshots are fuzzy, so the file may contain znodes
+/// that were created in that range. These znodes are not loaded, because the replay creates them.
+///
+/// `name` appears in errors. `progress` receives the number of bytes read.
 ///
 /// # Errors
 /// If the stream fails, is corrupted or exceeds the limits.

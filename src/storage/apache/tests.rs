@@ -233,7 +233,8 @@ fn at_leisure() -> bool {
 /// that are newer than the zxid in the SNAP packet. The leader sends those changes again as transactions.
 #[test]
 fn changes_newer_than_the_snapshot_zxid_are_left_to_transaction_replay() {
-    // Read the body with an older zxid. Znodes created after that zxid are left out, with their subtrees.
+    // Read the same snapshot body twice, the second time with an older zxid. The second tree must lack the znodes that
+    // were created after that zxid, and their subtrees.
     let (mut exact, _) = read(BODY, ZXID).expect("Apache wrote it");
     let before = Zxid(0x1_0000_0020);
     let (mut tree, _) = read(BODY, before).expect("still a valid tree");

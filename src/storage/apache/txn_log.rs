@@ -19,7 +19,7 @@ use crate::wire::txn::{Txn, TxnHeader};
 
 pub(super) const MAGIC: &[u8; 4] = b"ZKLG";
 pub(super) const HEADER_LEN: usize = 16;
-/// Bytes in a record's header, which holds the record's checksum and length.
+/// The length in bytes of a record's header. The header holds the record's checksum and length.
 const HEAD_LEN: usize = 12;
 /// The byte that ends every record.
 pub(super) const END: u8 = b'B';
@@ -66,8 +66,8 @@ pub enum Next<'a> {
         /// The file offset at which the incomplete record begins.
         offset: u64,
     },
-    /// An invalid file header, or a corrupted record. Unlike a torn write, the record is either complete or followed by
-    /// a valid record.
+    /// The file header is invalid, or a record is corrupted. An invalid record counts as corrupted, not as a torn
+    /// write, if it is complete or if a valid record follows it.
     Damaged {
         /// The offset in the file.
         offset: u64,
@@ -105,7 +105,8 @@ impl TxnLog {
         disk.close(self.file);
     }
 
-    /// Reads the next item. After corruption, continues at the next valid record. After the end, returns the end again.
+    /// Reads the next item. After a call has reported corruption, the next call continues at the next valid record.
+    /// Once the log has ended, every further call returns `Next::End`.
     ///
     /// # Errors
     /// If the disk fails.
@@ -150,10 +151,11 @@ impl TxnLog {
         }
     }
 
-    /// Skips the invalid record that [`Self::look`] has examined, by moving to its last byte. This is possible only if
-    /// the record's length can be determined. Without the skip, the search for the next record would scan this record's
-    /// data. That data comes from a client and may resemble a record. Returns whether the invalid record was written
-    /// completely.
+    /// Skips the invalid record that [`Self::look`] has examined, by moving to its last byte. Returns whether that
+    /// record was written completely.
+    ///
+    /// The record is skipped only if its length can be determined. The skip keeps the search for the next record from
+    /// scanning this record's data. That data comes from a client and may resemble a record.
     fn skip_bad_record(&mut self) -> bool {
         let Some((head, rest)) = self.buffer[self.at..].split_first_chunk::<HEAD_LEN>() else { return false };
         let (sum, Some(len)) = decode_head(head) else { return false };
@@ -204,8 +206,8 @@ impl TxnLog {
         }
     }
 
-    /// Reports whether a valid record, zeros or corrupted data begins at offset `place` of the buffer. `place` must not
-    /// be less than [`Self::at`].
+    /// Reports what begins at offset `place` of the buffer: a valid record, zeros or corrupted data. `place` must be at
+    /// least [`Self::at`].
     fn look(&mut self, disk: &mut dyn Disk, mut place: usize) -> Result<Found, DiskError> {
         place -= self.at;
         self.forget();

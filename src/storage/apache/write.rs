@@ -16,7 +16,7 @@ pub struct SnapWriter {
     section: WriteSection,
     /// Whether the body ends with the signature "BenWasHere".
     is_signed: bool,
-    /// A path, and the data to write instead of that znode's data.
+    /// An optional override for one znode: its path, and the data to write in place of its real data.
     replaced: Option<(&'static str, Vec<u8>)>,
 }
 
@@ -57,8 +57,8 @@ impl SnapWriter {
         Self { replaced: Some((path, data)), ..self }
     }
 
-    /// Appends to `out` until it holds `budget` bytes, and returns whether more remains. Records are not split, so the
-    /// last one may exceed the budget.
+    /// Appends records to `out` until `out` holds `budget` bytes, and returns whether more records remain. A record is
+    /// never split, so `out` may end up longer than `budget`.
     pub fn fill(&mut self, out: &mut Vec<u8>, budget: usize) -> bool {
         while self.section != WriteSection::Done && out.len() < budget {
             self.section = match self.section {

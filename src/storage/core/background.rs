@@ -78,7 +78,7 @@ impl BackgroundSlot {
         self.has_slice = false;
     }
 
-    /// Allows one slice of background work, and makes the core try to start it before the next frame.
+    /// Allows one slice of background work. The log core will try to start that work before it submits the next frame.
     pub(super) fn grant_turn(&mut self) {
         self.grant_slice();
         self.is_turn_due = true;
@@ -156,8 +156,8 @@ impl LogCore {
             return Ok(false);
         }
         let again = self.do_snapshot(disk)?;
-        // If background work is pausing and no frame is in flight, no I/O completion will wake the caller. Return
-        // `true` in that case, so that the caller calls `step` again and the work resumes after the pause.
+        // During a pause in the background work, with no frame in flight, no I/O completion will wake the caller.
+        // Return `true` in that case. The caller then calls `step` again, so the work resumes after the pause.
         let is_resting = self.background.is_free()
             && self.is_quiet()
             && match self.snapshots.job() {

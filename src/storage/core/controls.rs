@@ -27,7 +27,8 @@ impl Controls {
         self.0.is_empty()
     }
 
-    /// The zxid that the first queued command waits for. The command runs after that record, and before any later one.
+    /// The zxid of the record that the first queued command waits for. The command runs after that record is written,
+    /// and before any later record is written.
     pub(super) fn barrier(&self) -> Option<Zxid> {
         self.0.front().map(|&(after, _)| after)
     }

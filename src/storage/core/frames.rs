@@ -115,7 +115,8 @@ impl LogCore {
         }
         let Some(front) = self.frames.queue.front() else { return Ok(false) };
         let frame_len = front.frame_len().max(FrameLayout::of(MERGE_LEN_MAX).len);
-        // A control command runs after the records queued before it, and before those queued after it.
+        // A control command must run after the records that were queued before it, and before any later record. So the
+        // later records are held until the command has run.
         let held = self.controls.barrier().is_some_and(|after| self.frames.end.zxid >= after);
         let rest = self.rest_of_segment();
         if held || self.is_appending() || self.zeros_in_the_way(frame_len) {

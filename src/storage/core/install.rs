@@ -21,8 +21,9 @@ impl LogCore {
     /// Starts a new log that continues from the leader's snapshot, and reports the result. The snapshot must already be
     /// durable under its [`installed_name`].
     ///
-    /// `is_foreign` means that the local state belongs to a history unrelated to the leader's. The local state's files
-    /// are then kept for the operator, and any files kept from an earlier replacement are removed.
+    /// `is_foreign` means that the local state belongs to a history unrelated to the leader's. In that case, the files
+    /// of the local state are kept for the operator. They take the place of any files that were kept from an earlier
+    /// replacement.
     pub(super) fn do_replace(
         &mut self,
         disk: &mut dyn Disk,
@@ -32,9 +33,9 @@ impl LogCore {
     ) -> Result<(), StorageError> {
         self.close_for_rewrite(disk)?;
         if is_foreign {
-            // The files of only one replaced state are kept, so first remove those of any earlier replacement.
-            // Otherwise, after a power failure, recovery would keep those older files and delete the ones being
-            // replaced now.
+            // The folder keeps the files of only one replaced state, so first remove the files kept from an earlier
+            // replacement. If they stayed and the power failed, recovery would keep them and delete the files of the
+            // state being replaced now.
             self.drop_kept(disk)?;
         }
         match replace(disk, zxid, log_id, &self.options)? {
@@ -58,8 +59,8 @@ impl LogCore {
     }
 }
 
-/// Starts the log `log_id` after the snapshot of `zxid` and makes all earlier files obsolete. The snapshot must be
-/// durable under its [`installed_name`], and no I/O may be in flight.
+/// Starts a new log with the id `log_id`, which continues from the snapshot at `zxid`. All earlier files become
+/// obsolete. The snapshot must be durable under its [`installed_name`], and no I/O may be in flight.
 ///
 /// # Errors
 /// If a disk operation fails. The next start then finds either the whole old state, or the snapshot and the new log.

@@ -11,8 +11,8 @@ use crate::storage::snapshot::{SnapshotDone, SnapshotSource};
 /// The hard limit on record length, regardless of the options. Two such records fit into the longest segment.
 pub const RECORD_LEN_MAX: usize = 500 << 20;
 
-/// Maximum bytes of segments kept for other servers ([`Command::Keep`]), in addition to those that local snapshots
-/// need.
+/// The maximum total size, in bytes, of the segments that are kept only for other servers ([`Command::Keep`]). Segments
+/// that local snapshots need do not count toward this limit.
 pub const KEPT_BYTES_MAX: u64 = 16 << 30;
 
 /// Options of the log core.
@@ -43,8 +43,8 @@ pub struct Options {
 pub struct ShortSegments {
     /// Length of the shortest segment in bytes.
     pub segment_len_min: u64,
-    /// The longest payload, in bytes, that short segments are sized for. A longer record is still accepted, and gets a
-    /// segment that is long enough for it.
+    /// A short segment is sized to fit a record with a payload of this many bytes. A longer record is still accepted,
+    /// and gets a segment that is long enough for it.
     pub record_len: usize,
 }
 
@@ -76,8 +76,9 @@ impl Options {
         self
     }
 
-    /// Increases the segment length so that the log can always accept a batch of one maximum-length record plus `bytes`
-    /// more bytes. If the current segment is full, the guarantee requires that the log can allocate another segment.
+    /// Increases the segment length so that the log always has room for a batch with one record of maximum length, plus
+    /// another `bytes` bytes. If the current segment is full, this guarantee holds only if the log can allocate a new
+    /// segment.
     #[must_use]
     pub fn with_room_besides(mut self, bytes: u64) -> Self {
         self = self.checked();
@@ -87,8 +88,8 @@ impl Options {
     }
 
     /// Allows shorter segments when disk space is low. Even with the shortest segments, the log can accept one record
-    /// of `record_len` bytes plus another `besides` bytes, no matter how full the previous segment is. A record that is
-    /// longer than `record_len` gets a longer segment.
+    /// of `record_len` bytes plus a reserve of `besides` bytes. This holds no matter how full the previous segment is.
+    /// A record that is longer than `record_len` gets a longer segment.
     #[must_use]
     pub fn with_short_segments(mut self, record_len: usize, besides: u64) -> Self {
         let record_len = record_len.min(self.record_len_max);
@@ -110,8 +111,8 @@ impl Options {
         share.clamp(self.segment_len_min(), self.segment_len)
     }
 
-    /// The largest [`Batch::cost`] that is guaranteed to be admitted eventually, however full the segments are. Callers
-    /// must keep batches within this limit.
+    /// The maximum [`Batch::cost`] of one batch. Callers must keep batches within this limit. The log is guaranteed to
+    /// admit such a batch eventually, no matter how full its segments are.
     pub fn batch_cost_max(&self) -> u64 {
         self.segment_len - SEGMENT_HEADER_LEN as u64 - self.waste_max()
     }
@@ -121,11 +122,12 @@ impl Options {
         FrameLayout::of(self.record_len_max + RECORD_HEADER_LEN).len
     }
 
-    /// Maximum bytes wasted at the end of a segment. Space is wasted when the next record does not fit there, and when
-    /// a batch is split across two segments and needs a second frame header.
+    /// The maximum number of bytes that can be wasted at the end of a segment. Waste has two causes. The next record
+    /// may not fit into the remaining space. Also, a batch that is split across two segments needs a second frame
+    /// header.
     ///
-    /// If `short_segments` is set, this bound assumes that no record exceeds its `record_len`. A longer record may
-    /// waste more. Later batches may then have to wait until one more segment is allocated.
+    /// If `short_segments` is set, this bound assumes that no record is longer than `short_segments.record_len`. A
+    /// longer record may waste more space. Later batches may then have to wait until one more segment is allocated.
     pub(super) fn waste_max(&self) -> u64 {
         let usual = self.short_segments.map(|short| FrameLayout::of(short.record_len + RECORD_HEADER_LEN).len);
         (usual.unwrap_or_else(|| self.record_frame_len_max()) + 2 * BLOCK_LEN) as u64
@@ -143,11 +145,11 @@ pub enum Command {
     /// must not append until [`Report::Truncated`], and then only records after the truncation point. A snapshot in
     /// progress is canceled without a report. Use [`crate::storage::recovery::reload`] to get the resulting state.
     Truncate {
-        /// Records with a zxid above this one are removed.
+        /// The truncation removes every record with a higher zxid than this one.
         to: Zxid,
     },
-    /// Save the epochs. Runs after all earlier appends, so the history is durable before the epoch (ZOOKEEPER-4643).
-    /// [`Report::EpochsSaved`] confirms it.
+    /// Save the epochs. This command runs after all earlier appends, so the history becomes durable before the epochs
+    /// do (ZOOKEEPER-4643). [`Report::EpochsSaved`] confirms the save.
     SaveEpochs(EpochChange),
     /// Replace the whole state with a snapshot from the leader, and start a new log after it. The caller must not
     /// append until [`Report::Installed`] or [`Report::InstallFailed`]. A snapshot in progress is canceled without a
@@ -158,8 +160,9 @@ pub enum Command {
         /// The id of the new log. Must be random.
         log_id: u64,
     },
-    /// Keep the log after this zxid for other servers, even if no local snapshot needs it. `None` releases it. At most
-    /// [`KEPT_BYTES_MAX`] bytes are kept, and none while the disk is full.
+    /// Keep the log records after this zxid for other servers, even if no local snapshot needs them. `None` cancels
+    /// this request. At most [`KEPT_BYTES_MAX`] bytes are kept. Nothing is kept for other servers while the disk is
+    /// full.
     Keep(Option<Zxid>),
     /// A periodic tick, roughly every 100 ms. The core checks for free space again. If the log is idle, the core also
     /// writes the marker, which records how far the log is durable.
@@ -200,14 +203,15 @@ pub enum Report {
         /// The cause.
         error: StorageError,
     },
-    /// The log is durably truncated, or there was nothing to truncate. The total cost of admitted batches and the limit
-    /// on that cost both restart from zero. The caller must not append before the next [`Report::Room`].
+    /// The log is durably truncated, or there was nothing to truncate. The caller's sum of admitted batch costs
+    /// restarts from zero, and so does the limit on that sum. The caller must not append before the next
+    /// [`Report::Room`].
     Truncated {
         /// The last record that remains in the log.
         through: Zxid,
     },
-    /// The log cannot be truncated, because the history before that point is not available or the disk is full. The
-    /// log is unchanged. The server needs a snapshot from the leader, as if it were empty.
+    /// The log cannot be truncated, because the disk is full or the history before `to` is not available. The log is
+    /// unchanged. Like an empty server, this server needs a snapshot from the leader.
     TruncateImpossible {
         /// The requested truncation point.
         to: Zxid,
@@ -228,8 +232,8 @@ pub enum Report {
         /// The cause.
         error: StorageError,
     },
-    /// The snapshot is durable and has replaced the whole state. Cost and space accounting restart, as after
-    /// [`Report::Truncated`].
+    /// The snapshot is durable and has replaced the whole state. As after [`Report::Truncated`], the total cost of
+    /// admitted batches and the limit on that cost restart from zero.
     Installed {
         /// The snapshot's zxid. The log continues after it.
         zxid: Zxid,

@@ -3,9 +3,9 @@
 //! The files get the suffix `.replaced`, so that recovery ignores them. To use them, copy them to a separate directory
 //! and remove the suffix from the copies.
 //!
-//! If snapshots from the leader replace the state several times, only the first replaced state is kept, because the
-//! later states came from the leader. The exception is a snapshot whose history is unrelated to the local one. The
-//! state that such a snapshot replaces is kept, and the state that was kept before is removed.
+//! Snapshots from the leader may replace the state several times. Normally only the first replaced state is kept,
+//! because the later states came from the leader. There is one exception: if a snapshot's history is unrelated to the
+//! local one, the state that it replaces is kept. Any state that was kept earlier is then removed.
 //!
 //! The kept state is removed after two more snapshots, or when the disk is full. A state that is too large is not kept
 //! at all.
@@ -25,8 +25,8 @@ use crate::storage::snapshot::format::snapshot_zxid;
 /// The suffix of the files that are kept after a snapshot has replaced them.
 pub const KEPT_SUFFIX: &str = ".replaced";
 
-/// The size limit for keeping the old files after a snapshot from the leader has replaced them. If their total size is
-/// larger, they are not kept.
+/// When a snapshot from the leader replaces the old files, they are kept only if their total size is at most this many
+/// bytes.
 const KEPT_BYTES_MAX: u64 = 16 << 30;
 
 /// The `.replaced` files are removed once this many snapshots have been written after the leader's snapshot.
@@ -37,9 +37,9 @@ pub(super) fn is_kept(name: &str) -> bool {
     name.strip_suffix(KEPT_SUFFIX).is_some_and(|name| snapshot_zxid(name).is_some() || segment_sequence(name).is_some())
 }
 
-/// Keeps or removes each obsolete file in `void`. Keeping a file means adding the suffix `.replaced`. Only the files of
-/// one replaced log are kept, and all others are removed. `own` is the id of the current log, whose obsolete files are
-/// never kept.
+/// `void` lists obsolete files. This function keeps the files of at most one replaced log, by adding the suffix
+/// `.replaced` to their names. It removes all other files in the list. `own` is the id of the current log, whose
+/// obsolete files are always removed.
 pub(super) fn set_aside(disk: &mut dyn Disk, void: &[FileEntry], own: Option<u64>) -> Result<(), StorageError> {
     let before = disk.list()?.into_iter().find(|entry| is_kept(&entry.name));
     let mut kept = match &before {
@@ -75,7 +75,7 @@ fn log_of(disk: &mut dyn Disk, name: &str) -> Result<Option<u64>, StorageError> 
     SnapshotReader::log_of(disk, name, zxid)
 }
 
-/// The files of a state that was replaced.
+/// The files that are kept from the old state after a leader's snapshot has replaced that state.
 #[derive(Default)]
 pub(super) struct Kept {
     pub(super) files: Vec<String>,
@@ -91,8 +91,8 @@ impl Kept {
 }
 
 impl LogCore {
-    /// Counts a new snapshot. The kept files are purged once `LATER_SNAPSHOTS` snapshots have been written since the
-    /// leader's snapshot was installed.
+    /// Adds one to the number of snapshots written since the leader's snapshot was installed. When that number reaches
+    /// `LATER_SNAPSHOTS`, the kept files are purged.
     pub(super) fn count_later_snapshot(&mut self) {
         self.kept.later += 1;
         if self.kept.later >= LATER_SNAPSHOTS {
@@ -100,8 +100,8 @@ impl LogCore {
         }
     }
 
-    /// Immediately removes the files that were kept from a replaced state, so that the files of another state can be
-    /// kept instead.
+    /// Immediately removes the `.replaced` files, which hold a state that a leader's snapshot replaced. The files of
+    /// another replaced state can then be kept.
     pub(super) fn drop_kept(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         for FileEntry { name, .. } in disk.list()?.into_iter().filter(|entry| is_kept(&entry.name)) {
             disk.remove(&name)?;
@@ -110,7 +110,8 @@ impl LogCore {
         disk.sync_directory()
     }
 
-    /// Queues the `.replaced` files for removal. Called when they are no longer needed or the disk is full.
+    /// Queues the `.replaced` files for removal. The log core calls this when it no longer needs the files, or when the
+    /// disk is full.
     pub(super) fn give_up_kept(&mut self) {
         self.purge.choose(&mut self.kept.files);
     }

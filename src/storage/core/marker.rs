@@ -71,7 +71,7 @@ impl MarkerWriter {
 }
 
 impl LogCore {
-    /// Writes a marker, which records how far the log is durable, if one is due. Returns whether a disk operation was
+    /// Writes a marker if one is due. A marker records how far the log is durable. Returns whether a disk operation was
     /// started.
     pub(super) fn do_marker(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         let Some(through) = self.marker.due else { return Ok(false) };

@@ -19,9 +19,9 @@
 //! allocated, so a full disk is detected before a transaction is accepted. If the next segment cannot be allocated, the
 //! report says so, and the log core tries again at every tick.
 //!
-//! A write or sync of the log that fails is fatal, except for a write that only ran out of space, which is retried.
+//! A failed write or sync of the log is fatal. The one exception is a write that ran out of space, which is retried.
 //! After a fatal error, [`Report::Failed`] is the last report, and nothing more is acknowledged. Data in flight may or
-//! may not be on the medium, and a successful retry of a failed sync proves nothing. The only safe action is to restart
+//! may not be on the disk, and a successful retry of a failed sync proves nothing. The only safe action is to restart
 //! and recover.
 //!
 //! Acknowledged blocks are never rewritten, so a torn write can only damage unacknowledged data.
@@ -72,7 +72,8 @@ use super::log::format::RECORD_HEADER_LEN;
 use crate::ids::Zxid;
 use crate::time::Instant;
 
-/// Batches that queue up while the disk is busy are merged into frames of up to this many bytes of records.
+/// The maximum total size of the records in a merged frame, in bytes. The log core merges the batches that queue up
+/// while the disk is busy.
 pub const MERGE_LEN_MAX: usize = 1 << 20;
 
 const TOKEN_APPEND: u64 = 1;
@@ -106,7 +107,7 @@ pub struct LogCore {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Life {
     Open,
-    /// [`Command::Close`] has arrived. The admitted batches are still written.
+    /// [`Command::Close`] has arrived. The core still writes the batches that were already admitted.
     Closing,
     /// The core has closed or failed. It ignores commands and completions.
     Ended,
@@ -152,27 +153,26 @@ impl LogCore {
         self.buffers.take()
     }
 
-    /// Sets the current time, which the core uses to pause between steps of background work. Call it before each step
-    /// if background work could delay clients. If it is never called, snapshot slices and purge steps run without
-    /// pauses.
+    /// Sets the current time, which the core uses to pace its background work. If background work could delay clients,
+    /// call this method before each call to `step`. If the time is never set, snapshots and purges run without pauses.
     pub fn tell_time(&mut self, now: Instant) {
         self.activity.set_time(now);
     }
 
-    /// How much longer background work (a snapshot or a purge) pauses before it continues. `None` if there is no such
-    /// work, or if the caller has not supplied the current time with `tell_time`. Call this only when no I/O is in
-    /// flight.
+    /// Returns the time left in the current pause of the background work (a snapshot or a purge). Returns `None` if
+    /// there is no such work, or if the caller has not supplied the current time with `tell_time`. Call this only when
+    /// no I/O is in flight.
     pub fn rest(&self) -> Option<Duration> {
         let now = self.activity.now()?;
         match self.snapshots.job() {
             Some(job) => Some(self.rest_of_snapshot(job, now)),
-            // Writes on a full disk wait for the purge to free space, so the purge must not pause.
+            // When the disk is full, writes wait until the purge frees space, so the purge must not pause.
             None if self.room.is_full() => None,
             None => self.is_purging().then(|| self.purge.rest(now)),
         }
     }
 
-    /// When the oldest operation in flight was submitted. The time is one that the caller passed to
+    /// The time at which the oldest operation in flight was submitted. The value comes from the caller, through
     /// [`Self::tell_time`].
     pub fn working_since(&self) -> Option<Instant> {
         let append = self.activity.appended_at().filter(|_| self.is_appending());
@@ -251,8 +251,9 @@ impl LogCore {
     }
 
     fn try_step(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
-        // Background work normally starts while a frame is in flight. If the last frame completed too soon for that,
-        // start the work before the next frame. Otherwise constant load would starve preallocation and snapshots.
+        // Background work normally starts while a frame is in flight. If the last frame completed before the work could
+        // start, start the work now, before the next frame. Without this rule, constant load would starve preallocation
+        // and snapshots.
         let is_turn_first = self.background.take_turn() && !self.is_appending();
         if !is_turn_first && self.submit_append(disk)? {
             // Return before any background work, so that the caller collects the frame's completion without delay.

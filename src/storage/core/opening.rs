@@ -66,7 +66,8 @@ impl LogCore {
     }
 
     /// Prepares for a truncation or a snapshot installation: closes all files and removes the preallocated segment. The
-    /// new segment may need that segment's sequence number and disk space. No I/O may be in flight.
+    /// truncation or installation creates a new segment, which may need the sequence number and the disk space of the
+    /// preallocated one. No I/O may be in flight.
     pub(super) fn close_for_rewrite(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         if let Some(OpenSegment { file, sequence, .. }) = self.segments.next.take() {
             disk.close(file);
@@ -117,7 +118,7 @@ fn open_prepared_segment(disk: &mut dyn Disk, tail: &LogTail, options: &Options)
     Ok(Next::Ready(segment))
 }
 
-/// Syncs the last two segments. Returns the one in which appends can continue at `end`, if there is one.
+/// Syncs the last two segments. If appends can continue at `end` in one of them, returns that segment.
 ///
 /// A killed process may leave unsynced data in the last segment. Recovery has accepted that data, so it must become
 /// durable. Without `force_sync`, the second to last segment may hold such data too.

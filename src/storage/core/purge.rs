@@ -9,8 +9,8 @@
 //!    the discards for all pieces to the device at once, at its next journal commit.
 //! 3. Remove the rest of the file.
 //!
-//! After it frees each piece, the purge pauses for a fixed time ([`REST`]). A pause that lasted a number of log frames
-//! or steps would have a different length on each machine.
+//! After it frees each piece, the purge pauses for a fixed time ([`REST`]). The pause is not measured in log frames or
+//! steps, because its length would then depend on the machine.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -25,13 +25,13 @@ use crate::storage::log::format::{segment_name, segment_sequence};
 use crate::storage::snapshot::format::{is_damaged, snapshot_name, snapshot_zxid};
 use crate::time::Instant;
 
-/// Bytes freed per purge step. If the log and snapshots have grown by more than this since the last step, the step
-/// frees that larger amount, so that disk usage stays bounded.
+/// The number of bytes that a purge step normally frees. If the log and snapshots have grown by more than this since
+/// the last step, the step frees more, up to `PIECE_LEN_MAX`. This keeps disk usage bounded.
 const PIECE_LEN: u64 = 1 << 20;
 /// Maximum bytes freed per step.
 const PIECE_LEN_MAX: u64 = 8 << 20;
-/// The pause after each purge step, which frees one piece of a file. The pause leaves the device time for other I/O,
-/// because a step costs it about six I/O operations.
+/// The pause after each purge step. A step frees one piece of a file, which takes about six I/O operations. The pause
+/// gives the device time for other I/O.
 const REST: Duration = Duration::from_millis(40);
 /// The shorter pause between steps while purging lags behind the writes. It applies if more data was written since the
 /// last step than one step normally frees.
@@ -101,7 +101,8 @@ impl Purge {
 }
 
 impl LogCore {
-    /// Selects surplus snapshots and the segments that no retained snapshot needs, like Apache's `PurgeTxnLog`.
+    /// Selects the files to purge, like Apache's `PurgeTxnLog`: the surplus snapshots, and the segments that none of
+    /// the retained snapshots needs.
     ///
     /// While there are fewer snapshots than the number to retain, nothing is purged. Recovery can then fall back to
     /// replaying the whole log.
@@ -211,8 +212,9 @@ impl LogCore {
         self.reports.push_back(Report::Purged { files });
     }
 
-    /// Called when a piece of a file was freed, and `left` bytes remain. Some file systems cannot free part of a file.
-    /// That is harmless, because removing the file at the end frees all of it.
+    /// Handles the completion of an operation that frees a piece of a file. `left` is the number of bytes that remain.
+    /// Some file systems cannot free part of a file. That is harmless, because the purge finally removes the file,
+    /// which frees all its space.
     pub(super) fn complete_purge_free(&mut self, left: u64) {
         if let Some((_, len)) = &mut self.purge.freeing {
             (*len, self.purge.needs_sync) = (left, true);

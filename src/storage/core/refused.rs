@@ -1,14 +1,17 @@
-//! Retries a frame whose write failed for lack of space although its blocks are preallocated.
+//! Retries writing a frame after an out-of-space error. This error can occur even though the frame's blocks are
+//! preallocated.
 //!
 //! A copy-on-write file system (btrfs) needs free space to overwrite blocks, and may have none. If a write fails for
 //! that reason, its frame stays first in the queue, and the write is retried until it succeeds. Like a power failure, a
 //! failed write can leave nothing, the whole frame, or a torn write on the disk. All three are safe, because the frame
 //! was not acknowledged.
 //!
-//! To free space for the records that are already admitted, the core first removes the preallocated next segment. From
-//! then on, the core admits new records only while a next segment exists, so that it can free space in the same way
-//! again. The core also stops zero-filling. On such a file system, only the first write to a preallocated block is
-//! guaranteed to have space, and that write should be a frame, not zeros.
+//! After such a failure, the core frees space for the records that it has already admitted: it removes the preallocated
+//! next segment. It admits new records again only while a next segment exists, so that it can free space in the same
+//! way after another failure.
+//!
+//! The core also stops filling preallocated blocks with zeros. On a copy-on-write file system, only the first write to
+//! a preallocated block is guaranteed to have space. That write should be a frame, not zeros.
 
 use std::mem;
 
@@ -25,8 +28,8 @@ impl LogCore {
     pub(super) fn refuse_append(&mut self, append: Append, block: BlockBuf) {
         self.frames.write = FrameWrite::Refused(append, block);
         self.room.record_refused_write();
-        // Purge here. Normally a failed preallocation triggers the purge, but no preallocation runs while the frame
-        // waits for space.
+        // Normally a failed preallocation triggers the purge. But no preallocation runs while the frame waits for
+        // space, so this function has to trigger the purge itself.
         self.give_up_kept();
         self.purge_kept();
     }
@@ -74,8 +77,8 @@ impl LogCore {
         Ok(true)
     }
 
-    /// On close, drops a frame or batch that waits for space. This is safe because it was not acknowledged. Returns
-    /// whether anything was dropped.
+    /// If the log is closing, drops a frame or batch that waits for space. This is safe because its records were never
+    /// acknowledged. Returns whether anything was dropped.
     pub(super) fn drop_blocked_writes(&mut self) -> bool {
         let waits = self.frames.is_refused() || self.waits_for_segment();
         let ends = self.is_closing() && !self.room.may_retry() && self.background.is_free() && waits;

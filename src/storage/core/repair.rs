@@ -22,7 +22,7 @@ pub(super) struct RepairedLog {
     pub(super) tail: LogTail,
     /// The zxids of the valid snapshots, in ascending order.
     pub(super) snapshots: Vec<Zxid>,
-    /// Files from before a leader's snapshot replaced this server's state. They are kept for the operator.
+    /// The files of this server's old state, which a leader's snapshot has replaced. They are kept for the operator.
     pub(super) kept: Vec<String>,
     /// Files that the next purge removes: corrupted snapshots, and old segments that a gap separates from the rest of
     /// the log.
@@ -32,8 +32,8 @@ pub(super) struct RepairedLog {
 
 /// Performs the repairs that `log` lists. Renames and removals are durable only after the next directory sync.
 pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog, options: &Options) -> Result<RepairedLog, StorageError> {
-    // Recovery may have relied on files whose names are not durable yet. Sync the directory before removing the older
-    // files that they replace.
+    // Recovery may have relied on new files whose directory entries are not durable yet. These files replace older
+    // files, so sync the directory before the older files are removed.
     disk.sync_directory()?;
     if let Some(EpochRepair::RecordLoss(epochs)) = log.epochs {
         epochs::save(disk, epochs.into())?;
@@ -52,8 +52,8 @@ pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog, options: &Options
     if let Some(EpochRepair::Rewrite(epochs)) = log.epochs {
         match epochs::save(disk, epochs.into()) {
             Ok(()) => {}
-            // The disk is too full to save the epochs, but the log may still accept transactions. Sync the existing
-            // epoch files instead, so that the next start derives the same epochs.
+            // The disk is too full to save the epochs. Do not fail, because the log may still accept transactions. Sync
+            // the existing epoch files, so that the next start derives the same epochs from them.
             Err(StorageError::Disk(DiskError::Full { .. })) => epochs::sync(disk)?,
             Err(error) => return Err(error),
         }
@@ -62,7 +62,7 @@ pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog, options: &Options
     Ok(repaired)
 }
 
-/// Removes or renames incomplete, obsolete and corrupted files, and lists the others.
+/// Removes or renames incomplete, obsolete and corrupted files. Returns an inventory of the files that remain.
 fn clean_up_files(disk: &mut dyn Disk, log: &UnrepairedLog) -> Result<RepairedLog, StorageError> {
     let tail = &log.tail;
     let mut snapshots = Vec::new();
@@ -119,7 +119,8 @@ fn begin_after_snapshot(
 ) -> Result<UnrepairedLog, StorageError> {
     let zxid = old.tail.end.zxid;
     let log_id = old.tail.log_id.expect("a log that ends before a snapshot has a segment");
-    // Sync the snapshot: it may have just been copied here, and it alone holds the transactions that the log lacks.
+    // Sync the snapshot, because it may have just been copied into this directory. The snapshot is the only copy of the
+    // transactions that the log lacks.
     let snapshot = disk.open(&snapshot_name(zxid))?;
     let synced = sync_now(disk, snapshot);
     disk.close(snapshot);

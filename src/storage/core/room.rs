@@ -1,4 +1,5 @@
-//! Accounts for the disk space that appends may use, and decides when the caller needs a new [`Report::Room`].
+//! Tracks how much disk space is available for appending to the log. Also decides when to send the caller a new
+//! [`Report::Room`].
 
 use std::mem;
 
@@ -8,7 +9,7 @@ use super::segments::OpenSegment;
 use crate::storage::log::format::SEGMENT_HEADER_LEN;
 
 pub(super) struct Room {
-    /// Total cost of the batches submitted to the log.
+    /// The total cost of the batches submitted to the log. A batch's cost is the log space that it uses up, in bytes.
     consumed: u64,
     /// Whether the device is out of space: either a segment could not be allocated, or a frame could not be written and
     /// waits for a retry.
@@ -79,7 +80,8 @@ impl Room {
     pub(super) fn record_failed_allocation(&mut self) {
         self.is_full = true;
         self.may_retry = false;
-        // Report even a repeated failure. The caller may have sent a tick to retry, and then waits for the result.
+        // Report the failure even if the previous allocation also failed. The caller may have sent a tick to trigger
+        // this retry, and would then be waiting for the result.
         self.is_report_due = true;
     }
 

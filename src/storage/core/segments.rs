@@ -1,4 +1,4 @@
-//! Prepares segments in advance, so that appends change no file metadata, and closes full ones.
+//! Prepares segments in advance, so that an append does not change file metadata. Also closes full segments.
 //!
 //! A segment is usable once its blocks are allocated and its name is durable. Appends do not wait until the segment is
 //! filled with zeros ([`super::zeroing`]).
@@ -75,8 +75,8 @@ pub(super) struct OpenSegment {
 }
 
 impl OpenSegment {
-    /// Wraps a segment that the previous run left. It needs no zero-filling. `opened` is true if the segment already
-    /// has a durable header, and false if it is only preallocated.
+    /// Wraps a segment that already existed at startup. Such a segment needs no zero-filling. `opened` is true if the
+    /// segment already has a durable header, and false if it is only preallocated.
     pub(super) fn found(file: FileId, sequence: u64, len: u64, opened: bool) -> Self {
         Self { file, sequence, len, zeroed: len, settled: true, opened }
     }
@@ -125,8 +125,8 @@ impl Next {
 }
 
 impl LogCore {
-    /// Whether the current and next segments exist and are zero-filled, so that only appends reach the disk. For
-    /// benchmarks.
+    /// Whether the current and next segments exist and are zero-filled. If so, appends are the only writes to the disk.
+    /// Benchmarks use this function.
     pub fn is_prepared(&self) -> bool {
         let current = self.segments.current.as_ref().is_some_and(|segment| segment.settled);
         current && matches!(&self.segments.next, Next::Ready(next) if next.settled) && self.background.is_free()
@@ -161,8 +161,8 @@ impl LogCore {
             // for.
             return Ok(false);
         }
-        // Create the next segment only once the current segment's header is durable. Otherwise a power failure could
-        // leave a segment without a header followed by another segment, which recovery reports as data loss.
+        // Create the next segment only after the current segment's header is durable. Otherwise, after a power failure,
+        // the next segment could exist while the current one has no header. Recovery reports that state as data loss.
         let opened = self.segments.current.as_ref().is_none_or(|current| current.opened);
         let may = self.room.may_retry() && opened;
         if self.room.may_retry() && !opened && matches!(self.segments.next, Next::Absent) {

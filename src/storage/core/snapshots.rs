@@ -34,9 +34,10 @@ const INSTALL_SLICE_LEN: usize = 240 << 10;
 /// snapshot data in the device cache. Each slice also competes with the log for the device. In a measurement, a running
 /// snapshot raised the clients' p99 latency by 16 % with a pause of 1 ms, and by 4 % with this pause.
 const REST: Duration = Duration::from_millis(4);
-/// A snapshot stops pausing between slices once the log has grown too much during the snapshot. The allowed growth is
-/// this factor times the snapshot bytes written so far, plus [`LEEWAY`], but at most [`LOG_GROWTH_BYTES_MAX`]. Growth
-/// is limited because the new part of the log uses disk space and must be replayed at the next start.
+/// A snapshot no longer pauses between slices once the log has grown too much during the snapshot. The log may grow by
+/// this many bytes for each byte of the snapshot written so far, plus [`LEEWAY`]. The total allowance is capped at
+/// [`LOG_GROWTH_BYTES_MAX`]. Growth is limited because the new part of the log uses disk space and must be replayed at
+/// the next start.
 const LOG_GROWTH_MAX: u64 = 4;
 const LEEWAY: u64 = 1 << 20;
 const LOG_GROWTH_BYTES_MAX: u64 = 256 << 20;
@@ -47,8 +48,8 @@ const LOG_GROWTH_RECORDS_MAX: u64 = 500_000;
 /// much log the next start must replay. Without throttling, a fully loaded server with 17 million znodes had to replay
 /// 10.8 million transactions.
 const SNAPSHOT_SHARE: u64 = 16;
-/// Appends are not throttled for a snapshot while more than this many bytes wait to be written. A follower that falls
-/// too far behind would need a full snapshot from its leader.
+/// If more than this many bytes wait to be written, appends are not throttled, even during a snapshot. Throttling could
+/// make a follower fall so far behind that it needs a full snapshot from its leader.
 const QUEUED_MAX: usize = 32 << 20;
 
 /// The snapshots in the directory, and the one that is being written.
@@ -404,8 +405,8 @@ impl LogCore {
         Ok(())
     }
 
-    /// Cancels any waiting or running snapshot without a report. Called when the core is closing, or when the state
-    /// that the snapshot holds is being discarded.
+    /// Cancels any waiting or running snapshot, and does not report the cancellation. Called when the core is closing,
+    /// or when the state that the snapshot holds is being discarded.
     pub(super) fn give_up_snapshot(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         self.snapshots.waiting = None;
         if let Some(job) = self.snapshots.job.take() {

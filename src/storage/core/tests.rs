@@ -456,8 +456,8 @@ fn renames_of_a_snapshot_installation_are_durable_before_any_file_is_removed() {
             failed += 1;
             // Simulate a restart that sees the unsynced files, and cut the power while the log core opens them.
             let mut log = unrepaired(&rig.disk, installed);
-            // Recovery would record that the installed snapshot still has to be renamed. The helper `unrepaired` does
-            // not check snapshots, so record it here.
+            // A real recovery would report that the installed snapshot still has to be renamed. The helper `unrepaired`
+            // does not check snapshots, so set `snapshots.installed` by hand.
             let is_half_named = log.tail.log_id == Some(5) && rig.disk.files().contains_key(&installed_name(installed));
             log.snapshots.installed = is_half_named.then_some(installed);
             rig.disk.cut_power_after(rig.disk.operations() + operations);
@@ -611,7 +611,8 @@ fn a_truncation_on_a_full_disk_is_refused_and_leaves_the_log_whole() {
     let mut rig = Rig::new(options());
     rig.append(30);
     rig.settle();
-    // A truncation frees space by removing the preallocated segment. Shrink the disk so that this is not enough.
+    // A truncation gains space by removing the preallocated segment. Shrink the disk so much that the truncation lacks
+    // space even after that removal.
     rig.disk.set_capacity(Some(rig.disk.used() - 70_000));
     let failed = rig.truncate(10);
     let Report::TruncateImpossible { error: StorageError::Disk(DiskError::Full { .. }), .. } = failed else {

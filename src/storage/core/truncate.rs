@@ -55,7 +55,7 @@ impl LogCore {
 enum Plan {
     /// Truncation is possible: call [`Truncation::perform`].
     Truncate(Truncation),
-    /// No record follows the truncation point.
+    /// There is nothing to truncate, because the log has no record after the truncation point.
     Nothing,
     /// The history before the truncation point is not available.
     Impossible(StorageError),
@@ -188,7 +188,8 @@ fn find_surviving(disk: &mut dyn Disk, index: &LogIndex, log_id: u64, to: Zxid) 
             }
         };
         if frame.header.zxid_last > to {
-            // If no whole frame of the segment survives, link to the previous segment instead.
+            // If this is the segment's first frame, no whole frame of the segment survives. The link then points into
+            // the previous segment.
             let is_first = link.offset == SEGMENT_HEADER_LEN as u64;
             let records = front_of(&frame, to);
             let link = if is_first { header.previous } else { link };

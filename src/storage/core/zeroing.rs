@@ -16,8 +16,8 @@ use super::background::Background;
 use super::segments::Next;
 use crate::storage::disk::{BlockBuf, Disk, DiskError, Operation};
 
-/// Bytes of zeros per write. The value is small because each such write delays a concurrent frame. With 1 MiB per
-/// write, pipelined client writes were 15 % slower.
+/// The number of bytes that one write fills with zeros. The value is small because each write of zeros delays any frame
+/// that is written at the same time. With 1 MiB per write, pipelined client writes were 15 % slower.
 pub(super) const ZERO_SLICE_LEN: u64 = 256 << 10;
 
 /// In the current segment, zero-filling starts this many bytes after the end of the log. New frames then do not have to
@@ -43,7 +43,7 @@ impl Zeroing {
         Self { pays_off: true, buffer: None }
     }
 
-    /// Returns to the initial state, but keeps the buffer.
+    /// Resets everything except the buffer, which is reused.
     pub(super) fn restarted(self) -> Self {
         Self { buffer: self.buffer, ..Self::new() }
     }
@@ -58,8 +58,8 @@ impl Zeroing {
 }
 
 impl LogCore {
-    /// Whether a write of zeros is in flight that may overlap the next frame. The frame, which has at most `frame_len`
-    /// bytes, must then wait.
+    /// Whether an in-flight write of zeros may overlap the next frame. If so, the frame must wait. `frame_len` is the
+    /// maximum length of that frame in bytes.
     pub(super) fn zeros_in_the_way(&self, frame_len: usize) -> bool {
         match (self.background.in_flight(), &self.segments.current) {
             (Some(Background::Zero { sequence, start, .. }), Some(current)) if *sequence == current.sequence => {
@@ -111,7 +111,7 @@ impl LogCore {
         match (result, segment) {
             (Ok(()), Some(segment)) => segment.zeroed = end,
             (Ok(()), None) => {}
-            // Out of space on a copy-on-write file system. Stop zero-filling; the segment is still usable.
+            // A copy-on-write file system can run out of space here. Stop zero-filling; the segment is still usable.
             (Err(DiskError::Full { .. }), Some(segment)) => segment.settled = true,
             (Err(DiskError::Full { .. }), None) => {}
             (Err(error), _) => self.fail(error),

@@ -1,12 +1,13 @@
 //! Buffers for log writes. The replica fills them. The log core adds checksums and a frame header, and writes the
 //! buffers without copying.
 //!
-//! The replica pushes records into a [`BatchBuilder`], which stores them at their final offset in the frame. That is
-//! the only copy on the way to the disk, unless queued batches are merged.
+//! The replica pushes records into a [`BatchBuilder`], which copies them to their final offset in the frame. They are
+//! not copied again on the way to the disk, unless queued batches are merged.
 //!
-//! Lengths and zxids are written immediately. The CRCs and the frame header depend on the previous frame, so the log
-//! core can fill them in only after it has submitted that frame. It does so in two steps. `Batch::prepare` computes the
-//! CRCs that stay valid if more batches are merged into this one. `Batch::seal` then completes the frame.
+//! The builder writes the records' lengths and zxids immediately. The CRCs and the frame header depend on the previous
+//! frame, so the log core adds them only after it has submitted the previous frame. This takes two steps. First,
+//! `Batch::prepare` computes those CRCs that stay valid even if more batches are merged into the frame. Then
+//! `Batch::seal` completes the frame.
 //!
 //! Because the CRCs are added late, batches can be built anywhere, and merged or split at record boundaries. The log
 //! core computes a frame's CRCs (measured: 200 µs per MiB) while the disk writes the previous frame.
@@ -18,7 +19,8 @@ use super::format::{
 use crate::ids::Zxid;
 use crate::storage::disk::{BLOCK_LEN, BlockBuf};
 
-/// Records with increasing zxids, in log layout but not yet linked into the CRC chain.
+/// A sequence of log records with increasing zxids. The records already have their on-disk layout, but are not yet
+/// linked into the CRC chain.
 #[derive(Debug)]
 pub struct Batch {
     block: BlockBuf,
@@ -32,7 +34,8 @@ pub struct Batch {
     prepared: Prepared,
 }
 
-/// Checksums computed ahead of [`Batch::seal`]. They stay valid as long as records are only appended.
+/// Checksums that are computed in advance, before [`Batch::seal`] is called. They stay valid when more records are
+/// appended to the batch, but not after other changes to it.
 #[derive(Debug, Default)]
 struct Prepared {
     /// The chained CRC of the record that precedes this batch.
@@ -61,7 +64,7 @@ impl Batch {
         self.records
     }
 
-    /// Bytes of records, their headers included.
+    /// The total length of the batch's records in bytes, including their headers.
     pub fn records_len(&self) -> usize {
         self.end - FRAME_HEADER_LEN
     }
@@ -262,7 +265,7 @@ impl BatchBuilder {
         self.push_with(zxid, |record| record.put(payload));
     }
 
-    /// Adds a record whose payload `write` builds in place.
+    /// Adds a record. The closure `write` builds the record's payload directly in the batch's buffer.
     ///
     /// # Panics
     /// In the same cases as [`Self::push`].
@@ -323,7 +326,7 @@ impl BatchBuilder {
     }
 }
 
-/// Appends bytes to the record being pushed.
+/// A writer that appends bytes to the record that is currently being added to a batch.
 #[derive(Debug)]
 pub struct RecordWriter<'a> {
     block: &'a mut BlockBuf,

@@ -138,7 +138,7 @@ pub mod frame_field {
     pub const LOG_ID: usize = CRC + 4;
     /// The sequence number of the frame's segment.
     pub const SEQUENCE: usize = LOG_ID + 8;
-    /// Offset of the field that holds the number of the frame's first block.
+    /// The position of the frame in its segment, as the number of the frame's first block.
     pub const BLOCK: usize = SEQUENCE + 8;
     /// The number of blocks in the frame.
     pub const BLOCKS: usize = BLOCK + 4;
@@ -200,8 +200,8 @@ pub const KIND_BASE: u32 = 2;
 /// The temporary name of the first segment after a truncation or an installed snapshot.
 pub const NEW_NAME: &str = "log.new";
 
-/// Fills the unused part of a frame's CRC table. A written table sector is then never all zero, so recovery can tell it
-/// from an unwritten one.
+/// The byte value that pads the unused part of a frame's CRC table. With this padding, a written sector of the table is
+/// never all zero, so recovery can tell it from an unwritten sector.
 const TABLE_FILL: u8 = 0xff;
 const SECTORS_A_BLOCK: usize = BLOCK_LEN / SECTOR_LEN;
 
@@ -243,7 +243,8 @@ pub struct Position {
 }
 
 impl Position {
-    /// The position before the first record of a log. The history up to `base` is in a snapshot, or is empty.
+    /// The position before the first record of a log. `base` is the zxid after which the log begins. Any transactions
+    /// up to `base` are in a snapshot.
     pub fn start(log_id: u64, base: Zxid) -> Self {
         Self { sequence: 0, offset: 0, chain: crc32fast::hash(&log_id.to_be_bytes()), zxid: base }
     }
@@ -266,7 +267,7 @@ pub struct SegmentHeader {
     pub segment_len: u64,
     /// The zxid of the segment's first record.
     pub zxid_first: Zxid,
-    /// The link to the previous segment: the position at which the log ends there.
+    /// The position at which the log ends in the previous segment. This field links the two segments.
     pub previous: Position,
 }
 
@@ -429,7 +430,8 @@ impl FrameLayout {
         if sectors <= TABLE_INLINE_MAX {
             return Self { len: blocks * BLOCK_LEN, sectors, table: None };
         }
-        // The table fills whole sectors after the records. It also holds CRCs for the padding sectors after it.
+        // The CRC table follows the records and fills whole sectors. Padding sectors may follow the table, and the
+        // table holds their CRCs too.
         let table_start = (FRAME_HEADER_LEN + records_len).next_multiple_of(SECTOR_LEN);
         let mut table_sectors = 1;
         loop {
@@ -487,7 +489,7 @@ pub fn seal_sectors(frame: &mut [u8], layout: FrameLayout, known: &[u32]) {
     put_u32(frame, CRC, crc);
 }
 
-/// Computes the CRC of `record`, which includes the record header. `chain` is the CRC of the previous record.
+/// Computes the CRC of `record`. The slice must include the record header. `chain` is the CRC of the previous record.
 pub fn record_crc(chain: u32, record: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new_with_initial(chain);
     hasher.update(&record[record_field::LEN..record_field::CRC]);

@@ -127,15 +127,15 @@ impl LogIndex {
         Ok(Self { log_id, segments, below, unopened, void, markers })
     }
 
-    /// If this log began when a snapshot from the leader was installed, the zxid of that snapshot. The installation
-    /// made all earlier logs obsolete.
+    /// Returns the zxid of the leader's snapshot whose installation started this log and made all earlier logs
+    /// obsolete. Returns `None` if the log did not start with an installation.
     pub fn replaced_by(&self) -> Option<Zxid> {
         let first = &self.segments.first()?.header;
         (first.previous.sequence == 0 && first.sequence > 1).then_some(first.previous.zxid)
     }
 
-    /// Returns the zxid just before the log's first record. The segments hold all later records. `None` if there are no
-    /// segments.
+    /// Returns the zxid just before the log's first record, or `None` if there are no segments. The segments contain
+    /// every record after that zxid.
     pub fn reaches_back_to(&self) -> Option<Zxid> {
         self.segments.first().map(|segment| segment.header.previous.zxid)
     }
@@ -169,8 +169,8 @@ fn header_belongs(
         return foreign(field::SEGMENT_LEN, "its header has an invalid length or back link".to_owned());
     }
     let info = SegmentInfo { header: *header, len };
-    // The newest segment passes this check even if it is shorter than its header says. `Replay::finish` rejects such a
-    // segment later, unless the log ends before the snapshot's zxid.
+    // Only the newest segment may be shorter here than its header says. `Replay::finish` checks that case later: it
+    // accepts the short segment only if the log ends before the snapshot's zxid.
     if len != header.segment_len && !(above.is_none() && info.is_short()) {
         return Err(info.wrong_length());
     }
@@ -187,7 +187,8 @@ fn missing_below(header: &SegmentHeader) -> StorageError {
 
 fn read_markers(disk: &mut dyn Disk, entries: &[FileEntry]) -> Result<Markers, StorageError> {
     match entries.iter().find(|entry| entry.name == MARKER_NAME) {
-        // An empty file means that the server stopped after creating it and before writing to it.
+        // Treat an empty file like a missing one. The file is empty if the server stopped after creating it and before
+        // writing to it.
         Some(entry) if entry.len > 0 => Ok(Marker::read(&read_range(disk, MARKER_NAME, 0, MARKER_LEN)?)),
         _ => Ok(Markers { newest: None, damaged: None }),
     }

@@ -46,7 +46,7 @@ const CRC: usize = CHAIN + 4;
 const LEN: usize = CRC + 4;
 const _: () = assert!(LEN == 64 && LEN <= super::format::SECTOR_LEN);
 
-/// Records that the log is durable up to a position.
+/// A marker states that the log is durable up to a certain position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marker {
     /// The log id.
@@ -83,9 +83,9 @@ impl Marker {
 
     /// Decodes the marker file. An all-zero slot holds no marker.
     ///
-    /// A marker fits into one sector, so a power failure cannot tear it. An invalid slot is therefore corrupted, and
-    /// its log position is lost. Recovery needs that position to tell a torn last frame from a corrupted one. The
-    /// result therefore reports the slot in `damaged`, instead of treating it as empty.
+    /// A marker fits into one sector, so a power failure cannot tear it. An invalid slot must therefore be corrupted,
+    /// and the log position that it held is lost. Recovery needs that position to decide whether an invalid last frame
+    /// is torn or corrupted. So the result reports an invalid slot in `damaged`, instead of treating the slot as empty.
     pub fn read(file: &[u8]) -> Markers {
         let mut markers = Markers { newest: None, damaged: None };
         for slot in 0..2 {

@@ -4,9 +4,9 @@
 //! [`mod@format`] defines the layout, [`batch`] fills buffers, and [`scan`] validates bytes without I/O. Only
 //! [`super::core`] writes to the log files.
 //!
-//! A directory is read in three steps: [`index`] lists the segments, [`replay`] reads their records, and [`tail`] checks
-//! the end. Reading never modifies files. So a tool can inspect the directory of a running server, and a failed start
-//! preserves the evidence.
+//! A directory is read in three steps: [`index`] lists the segments, [`replay`] reads their records, and [`tail`]
+//! checks the end of the log. Reading never modifies files. A tool can therefore inspect the directory of a running
+//! server, and a failed start leaves the files intact for diagnosis.
 
 pub mod batch;
 pub mod format;

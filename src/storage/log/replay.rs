@@ -103,8 +103,8 @@ fn missing_before(first: &SegmentHeader, from: Zxid) -> StorageError {
     let newest =
         if from == Zxid::ZERO { "no snapshot exists".to_owned() } else { format!("the newest snapshot is {from}") };
     StorageError::Missing {
-        // Report the segment before `first` as missing. If the log began after a snapshot, no such segment ever
-        // existed, so report `first` itself.
+        // Normally the missing file is the segment before `first`. But if the log began after a snapshot, `first` never
+        // had a predecessor. In that case the error names `first` itself.
         file: segment_name(if first.previous.sequence == 0 { first.sequence } else { first.previous.sequence }),
         offset: first.previous.offset,
         what: format!(
@@ -117,8 +117,9 @@ fn missing_before(first: &SegmentHeader, from: Zxid) -> StorageError {
 
 /// Reads the log segment by segment, or in smaller pieces.
 ///
-/// [`Self::next_segment`] and [`Self::next_piece`] read and validate one segment or piece per call. The result owns its
-/// bytes, so another thread can decode it. After the last one, [`Self::finish`] returns the end of the log.
+/// Each call to [`Self::next_segment`] or [`Self::next_piece`] reads and validates one segment or piece. The result
+/// owns its bytes, so another thread can decode it. After the last segment or piece, [`Self::finish`] returns the end
+/// of the log.
 #[derive(Debug)]
 pub struct Replay<'a> {
     index: &'a LogIndex,

@@ -160,8 +160,8 @@ pub(super) fn check_frame_within(
     FrameCheck::Good(Frame { header, offset: at as u64, after, records })
 }
 
-/// Checks that a header with a valid CRC belongs at this position of this log. The error holds the offset of the
-/// conflicting field.
+/// Checks that a frame header belongs at this position in this log. The header's CRC is already known to be valid. The
+/// error holds the offset of the conflicting field.
 fn header_fits(header: &FrameHeader, at: usize, log_id: u64, before: Position) -> Result<(), (usize, String)> {
     use frame_field::*;
     if header.log_id != log_id {
@@ -216,7 +216,8 @@ fn check_sectors(frame: &[u8], layout: FrameLayout) -> Result<Option<usize>, usi
     Ok(hole)
 }
 
-/// Checks the records' CRC chain and zxids against the header. Offsets are relative to `bytes`.
+/// Checks the records' CRC chain and zxids against the frame header. An error contains the offset of the problem within
+/// `bytes`.
 fn check_records(header: &FrameHeader, bytes: &[u8]) -> Result<(), (usize, String)> {
     let (mut chain, mut zxid, mut records, mut at) = (header.chain_before, header.zxid_before, 0u32, 0usize);
     while at < bytes.len() {
@@ -260,8 +261,8 @@ pub enum Tail {
     },
 }
 
-/// Classifies the rest of the last segment, starting at offset `at`, where its valid frames end. If that data is
-/// corrupted, the error holds the offset and a description.
+/// Classifies the data that follows the valid frames of the last segment. `at` is the offset at which the valid frames
+/// end. If the data is corrupted, the error holds the offset and a description.
 pub fn check_tail(segment: &[u8], at: usize, log_id: u64, before: Position) -> Result<Tail, (u64, String)> {
     // If the valid frames fill the whole segment, there is nothing to classify.
     if at == segment.len() {
@@ -310,8 +311,8 @@ pub fn check_unopened(segment: &[u8], sequence: u64, log_id: u64, before: Positi
     let at = SEGMENT_HEADER_LEN;
     match check_frame(segment, at, log_id, start) {
         FrameCheck::Good(frame) => {
-            // The first frame is valid, but the segment header is missing. With `forceSync` on, a torn write explains
-            // this only if no data follows that frame.
+            // The first frame is valid, but the segment header is missing. With `forceSync` on, this can be a torn
+            // write only if the frame is the last data in the segment.
             let rest = segment.get(frame.after.offset as usize..).unwrap_or_default();
             if let Behind::Synced(behind) = frames_behind(segment, at, log_id, sequence) {
                 return Err((0, format!("no segment header, but a valid frame at offset {behind}")));
@@ -331,9 +332,10 @@ pub fn check_unopened(segment: &[u8], sequence: u64, log_id: u64, before: Positi
 /// Whether a segment has valid frame headers after a given offset, and whether those frames were synced.
 enum Behind {
     Nothing,
-    /// All of these frames were acknowledged without a sync.
+    /// There are valid frames after the offset, but all of them were acknowledged without a sync.
     Unsynced,
-    /// The offset of a frame that was synced before it was acknowledged.
+    /// At least one of these frames was synced before it was acknowledged. The value is the offset of the first synced
+    /// frame.
     Synced(u64),
 }
 

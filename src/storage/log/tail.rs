@@ -66,7 +66,7 @@ pub struct TornWrite {
 pub(super) enum LastSegment {
     /// The log has no segment, or the replay has not reached the end of the newest one.
     Unread,
-    /// The segment has valid frames. The value describes what follows the last of them.
+    /// The segment has valid frames. The `Tail` describes the bytes after the last valid frame.
     Used(Tail),
     /// The segment with this sequence number has a header but no frame, because its first write was torn.
     TornFirstWrite(u64),
@@ -148,15 +148,16 @@ impl ReplayEnd<'_> {
         };
         for (expected, &(sequence, len)) in (first..).zip(&self.index.unopened) {
             let name = segment_name(sequence);
-            // A log that ends before the snapshot is an older copy, and may contain stray later segments. Allow those.
+            // If the log ends before the snapshot's zxid, it is an outdated copy. Such a copy may contain stray later
+            // segments, so skip the next two checks.
             let is_unexpected = !self.is_behind_snapshot();
             if is_unexpected && sequence != expected {
                 let what = format!("the later segment {name} exists");
                 return Err(StorageError::Missing { file: segment_name(expected), offset: 0, what });
             }
             if is_unexpected && sequence > self.at.sequence + 1 {
-                // A segment is created only after the previous one has a durable frame. The previous segment has none,
-                // so a frame was lost.
+                // A segment is created only after the previous segment has a durable frame. Here the previous segment
+                // has no valid frame, so a frame was lost.
                 let what = format!("no valid frame, but the later segment {name} exists");
                 return Err(StorageError::damaged(segment_name(expected - 1), 0, what));
             }
@@ -247,7 +248,7 @@ pub(super) fn classify_tail(
     at: Position,
     rest: &[u8],
 ) -> Result<Tail, StorageError> {
-    // Common case: zeros up to the end. Check that without loading the whole segment.
+    // Usually the rest of the segment is all zeros. Check for that case first, without loading the whole segment.
     if is_zero(rest) && is_zero_from(disk, name, at.offset + rest.len() as u64, info.len)? {
         return Ok(Tail::Clean);
     }

@@ -100,7 +100,8 @@ fn load_frames(
     Ok((tree, sessions))
 }
 
-/// The znodes that a thread decoded, or the offset of the failing frame and the error.
+/// The result of one decoding thread. On success, it holds the decoded znodes. On failure, it holds the offset of the
+/// bad frame and the error.
 type Decoded = Result<Part, (u64, ImageError)>;
 
 /// Decodes znode frames until the channel closes, and sends each frame back for reuse.
@@ -166,7 +167,8 @@ impl Load<'_> {
     ) -> Result<(), StorageError> {
         let decoded = thread::scope(|scope| {
             let (frames_in, frames) = flume::bounded::<(SnapshotFrame, Arc<ListNumbers>)>(FRAMES_AHEAD_MAX);
-            // Decoders send frames back here for reuse. The bounded channel above already limits their number.
+            // The decoders return used frames through this channel for reuse. It needs no bound, because the channel
+            // above already limits the number of frames.
             let (used_in, used) = flume::unbounded::<SnapshotFrame>();
             let decoders: Vec<_> = (0..threads)
                 .map(|_| {
@@ -175,8 +177,8 @@ impl Load<'_> {
                 })
                 .collect();
             drop((frames, used_in));
-            // Move the sender into this closure, so that it is dropped even on an early return. The decoder threads
-            // stop only when it is dropped.
+            // Move the sender into this closure, so that even an early return drops the sender. The decoder threads
+            // keep running until the sender is dropped.
             let frames_in = frames_in;
             while let Some(frame) = reader.next_frame(disk)? {
                 progress(reader.offset());

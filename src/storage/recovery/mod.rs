@@ -3,9 +3,10 @@
 //! A corrupted snapshot is skipped only if the log can rebuild the state from an older snapshot or from the beginning.
 //! Otherwise recovery fails with that snapshot's error. Recovery never modifies the directory.
 //!
-//! If the log ends before the newest snapshot, the log directory is an older copy. This can happen if `dataLogDir` is
-//! on another device, or after a restore from backups. The snapshot holds only transactions that were durable in the
-//! log, so the server continues from it. A snapshot without any log is handled in the same way.
+//! If the log ends before the zxid of the newest snapshot, the log directory must be an outdated copy. This can happen
+//! if `dataLogDir` is on another device, or after a restore from backups. The server then continues from the snapshot.
+//! That is safe, because a snapshot holds only transactions that were already durable in the log. A snapshot without
+//! any log is handled in the same way.
 //!
 //! If the log is too old or missing, the writes that the server acknowledged after the snapshot are lost. So an
 //! ensemble member marks its history as in doubt ([`Epochs::after_loss`]), and elections ignore its vote. The vote counts
@@ -62,7 +63,7 @@ pub struct Recovered {
     /// The number of transactions applied from the log.
     pub transactions: u64,
     /// How often the tree digest differed from the logged digest during the replay, and the zxid of the first mismatch.
-    /// A mismatch does not stop recovery. Apache also only counts them (`digest_mismatches_count`).
+    /// A mismatch does not stop recovery. Apache also counts mismatches and continues (`digest_mismatches_count`).
     pub digest_mismatches: (u64, Option<Zxid>),
     /// The saved accepted and current epochs. Without epoch files, or on a standalone server, both equal the epoch of
     /// the last zxid.
@@ -126,8 +127,8 @@ pub fn recover(
     })
 }
 
-/// Reads the epochs of an ensemble member whose data ends at `last`, and decides whether they must be saved again.
-/// `has_lost_records` is true if a snapshot shows that the log is too old or missing.
+/// Reads the epochs of an ensemble member, and decides whether they must be saved again. `last` is the last zxid in the
+/// member's data. `has_lost_records` is true if a snapshot shows that the log is too old or missing.
 fn member_epochs(
     disk: &mut dyn Disk,
     last: Zxid,
@@ -187,8 +188,8 @@ pub fn reload(
 struct Candidates {
     /// The zxid and file name of each snapshot, newest first.
     snapshots: Vec<(Zxid, String)>,
-    /// The zxid of a snapshot from the leader whose installation took effect, but whose file still has its temporary
-    /// name.
+    /// The zxid of a snapshot from the leader that is already installed, but not yet renamed. Its file still has the
+    /// temporary name.
     installed: Option<Zxid>,
     /// The file names of obsolete snapshots. They belong to a log that was discarded when a snapshot from the leader
     /// was installed.
@@ -209,8 +210,8 @@ fn candidates(disk: &mut dyn Disk, index: &LogIndex) -> Result<Candidates, Stora
     }
     for name in names {
         let Some(zxid) = snapshot_zxid(&name) else { continue };
-        // A snapshot from a different log is obsolete. One with an unreadable header is kept, so that recovery reports
-        // its corruption.
+        // A snapshot from a different log is obsolete. A snapshot with an unreadable header is kept, so that recovery
+        // reports it as corrupted.
         let is_void = match own {
             Some(own) => SnapshotReader::log_of(disk, &name, zxid)?.is_some_and(|log_id| log_id != own),
             None => false,

@@ -37,7 +37,8 @@ pub(super) fn replay_log(
     }
     thread::scope(|scope| {
         let (pieces_in, pieces) = flume::bounded::<(ReplaySegment, usize)>(PIECES_AHEAD_MAX);
-        // Applied pieces are sent back here for reuse. The bounded channel above already limits their number.
+        // This channel returns applied pieces to the reading thread for reuse. It needs no bound, because the channel
+        // above already limits the number of pieces.
         let (used_in, used) = flume::unbounded::<ReplaySegment>();
         let reading = scope.spawn(move || {
             while let Some(piece) = replay.next_piece(disk)? {

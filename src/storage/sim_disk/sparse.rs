@@ -8,7 +8,7 @@ pub(super) const SECTOR_LEN: usize = 512;
 
 const ZEROS: &[u8; SECTOR_LEN] = &[0; SECTOR_LEN];
 
-/// Behaves like a `Vec<u8>`. In the last sector, the bytes after the end are zero.
+/// A file's content, which behaves like a `Vec<u8>`. If the file ends within a sector, the rest of that sector is zero.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Sparse {
     len: usize,

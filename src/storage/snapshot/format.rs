@@ -77,7 +77,7 @@ pub const FRAME_LEN_MAX: usize = 1 << 30;
 
 const _: () = assert!(field::PAYLOAD == 56 && field::PAYLOAD + INFO_LEN <= BLOCK_LEN);
 
-/// Name of the snapshot of the version at this zxid.
+/// Returns the file name of the snapshot that holds the tree at `zxid`.
 pub fn snapshot_name(zxid: Zxid) -> String {
     format!("snapshot.{:016x}", zxid.0)
 }
@@ -87,8 +87,9 @@ pub fn temporary_name(zxid: Zxid) -> String {
     format!("{}.tmp", snapshot_name(zxid))
 }
 
-/// Temporary name of a snapshot from the leader while it is being installed. Recovery ignores the file, even if it is
-/// complete, until the new log that starts after the snapshot exists.
+/// The temporary name that a snapshot from the leader has during its installation. The installation also creates a new
+/// log, which starts after the snapshot. Until that log exists, recovery ignores the snapshot file, even if the file is
+/// complete.
 pub fn installed_name(zxid: Zxid) -> String {
     format!("{}.install", snapshot_name(zxid))
 }
@@ -98,8 +99,8 @@ pub fn installed_zxid(name: &str) -> Option<Zxid> {
     name.strip_suffix(".install").and_then(snapshot_zxid)
 }
 
-/// Name of a corrupted snapshot that recovery did not need. It is ignored, but kept for a while for the operator to
-/// inspect.
+/// The new file name for a corrupted snapshot that recovery did not need. The server ignores such a file, but keeps it
+/// for a while so that the operator can inspect it.
 pub fn damaged_name(zxid: Zxid) -> String {
     format!("{}.damaged", snapshot_name(zxid))
 }
@@ -177,7 +178,7 @@ impl SnapshotWriter {
         self.records
     }
 
-    /// Writes the header frame into `block`. It must be the snapshot's first frame.
+    /// Writes the header frame into `block`. The header must be the snapshot's first frame.
     pub fn header(&mut self, block: &mut BlockBuf) {
         assert_eq!(self.number, 0, "a snapshot's header is its first frame");
         let payload = self.info_payload();

@@ -11,10 +11,13 @@ pub use read::{SnapshotFrame, SnapshotReader};
 
 use crate::ids::Zxid;
 
-/// The target size of the records in one snapshot frame, in bytes. A long record may exceed it. A snapshot is written
-/// one frame (a *slice*) at a time, between appends to the log. An append waits for at most one slice, which takes less
-/// than 100 µs to build. The value is slightly below a multiple of the block size. This leaves space in the last block
-/// for the frame header and for the last record, which usually crosses the target.
+/// The target size of the records in one snapshot frame, in bytes. A long record may exceed it.
+///
+/// A snapshot is written one frame (a *slice*) at a time, between appends to the log. An append waits for at most one
+/// slice, which takes less than 100 µs to build.
+///
+/// The target is slightly below a multiple of the block size. This leaves space in the last block for the frame header
+/// and for the last record, which usually ends beyond the target.
 pub const SNAPSHOT_SLICE_LEN: usize = 30 << 10;
 
 /// Supplies the snapshot records of one tree version. That version must not change while it is read.
@@ -24,9 +27,11 @@ pub trait SnapshotSource: Send {
     /// Appends whole records to `out` until `out` holds `budget` bytes or no records are left. Returns the number of
     /// records added, which is 0 only at the end of the snapshot.
     fn fill(&mut self, out: &mut Vec<u8>, budget: usize) -> u32;
-    /// Whether this snapshot comes from a leader whose history is unrelated to the local state. When a snapshot
-    /// replaces the local state, the log core keeps the replaced files as a backup for the operator. There is only one
-    /// backup, and normally an existing one stays. If this returns `true`, the new backup replaces it.
+    /// Whether this snapshot comes from a leader whose history is unrelated to the local state.
+    ///
+    /// When a snapshot replaces the local state, the log core keeps the replaced files as a backup for the operator. It
+    /// keeps only one backup, and normally does not overwrite an existing one. If this method returns `true`, the log
+    /// core overwrites the existing backup.
     fn is_of_another_history(&self) -> bool {
         false
     }

@@ -40,7 +40,7 @@ pub struct SnapshotReader {
     name: String,
     file: FileId,
     judge: SnapshotJudge,
-    /// The read-ahead buffer. `ahead[used..]` starts at the file offset of the next frame that `judge` validates.
+    /// The read-ahead buffer. The next frame that `judge` will validate starts at `ahead[used]`.
     ahead: Vec<u8>,
     /// Number of bytes in `ahead` that are already validated.
     used: usize,

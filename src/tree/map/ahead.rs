@@ -38,7 +38,8 @@ impl<E: Entry> Map<E> {
                 }
             }
         }
-        // Read the length of every bucket first, so that the cache misses overlap instead of stalling each search.
+        // Read the length of every bucket first, to load the buckets into the cache. These cache misses overlap in
+        // time. Without this pass, each search below would stall on its own miss.
         let mut seen = 0;
         for (slot, _) in &*slots {
             if let Child::Bucket(bucket) = slot.child() {
@@ -105,7 +106,7 @@ mod tests {
     #[test]
     fn look_ahead_touches_only_the_requested_entries_once_each() {
         const SEED: u64 = 7;
-        // Miri checks these reads, but would take hours for the largest size.
+        // This test also runs under Miri, which would take hours for a map of 1000 entries.
         let longest = if cfg!(miri) { 60 } else { 1000 };
         for len in [0_u64, 1, 2, 15, 16, 40, longest] {
             let mut heap = Heap::new(SEED);

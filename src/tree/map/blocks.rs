@@ -105,8 +105,8 @@ pub(super) fn allocate(layout: Layout) -> NonNull<u8> {
     let Some(class) = class_of(layout) else { return system(layout) };
     // SAFETY: `allocate` is not reentrant, so the thread-local state is borrowed only once.
     let own = OWN.try_with(|own| unsafe { (*own.get()).allocate(class) });
-    // While a thread exits, `OWN` may be gone, so use the system allocator. Allocate the full size of the class,
-    // because `free` will put the block on a free list for reuse.
+    // `OWN` may already be destroyed if the thread is exiting. In that case, use the system allocator. Allocate the
+    // full block size of the size class, because `free` will put the block on a free list for reuse.
     own.unwrap_or_else(|_| system(Layout::from_size_align(class * STEP, STEP).expect("a short block")))
 }
 
@@ -154,10 +154,11 @@ impl Own {
             list.batches = PUT_ASIDE[class].swap(ptr::null_mut(), Ordering::Acquire);
         }
         if let Some(batch) = NonNull::new(list.batches) {
-            // SAFETY: this thread has owned the batch since the swap, and both fields of its first block are
-            // initialized.
+            // SAFETY: this thread owns the batch, because it took the batch from `PUT_ASIDE` with the swap above, in
+            // this call or an earlier one. Both fields of the batch's first block are initialized.
             let &Free { next, next_batch } = unsafe { batch.as_ref() };
-            // The batch's length is unknown, so count it as 0. `len` only limits the list's growth and may be inexact.
+            // The batch's length is unknown, so count it as 0. An inexact `len` is acceptable, because its only purpose
+            // is to limit the list's growth.
             (list.first, list.len, list.batches) = (next, 0, next_batch);
             return batch.cast();
         }
@@ -217,9 +218,9 @@ unsafe fn put_aside(batch: NonNull<Free>, class: usize) {
     let place = &PUT_ASIDE[class];
     let mut next_batch = place.load(Ordering::Relaxed);
     loop {
-        // SAFETY: the caller owns the batch until the exchange succeeds.
+        // SAFETY: the caller owns the batch until the compare-and-swap below succeeds.
         unsafe { (*batch.as_ptr()).next_batch = next_batch };
-        // Release publishes the blocks to the thread that takes them.
+        // `Ordering::Release` makes this thread's writes to the blocks visible to the thread that takes them.
         match place.compare_exchange_weak(next_batch, batch.as_ptr(), Ordering::Release, Ordering::Relaxed) {
             Ok(_) => return,
             Err(now) => next_batch = now,
@@ -245,7 +246,7 @@ impl Drop for Own {
                 }
             }
         }
-        // Keep the remainder only if a block of any size fits in it.
+        // Keep the remainder only if the largest block fits in it.
         if self.rest.len >= CLASSES * STEP {
             let rest = Rest { start: self.rest.start, len: self.rest.len };
             RESTS.lock().unwrap_or_else(PoisonError::into_inner).push(rest);
@@ -335,7 +336,8 @@ mod tests {
         thread::spawn(move || {
             for address in given {
                 let block = NonNull::new(ptr::with_exposed_provenance_mut(address.get())).expect("an address");
-                // SAFETY: allocated with this class, and no longer used by the allocating thread.
+                // SAFETY: the block was allocated with the size class `CLASS`, and the allocating thread no longer uses
+                // it.
                 OWN.with(|own| unsafe { (*own.get()).free(block, CLASS) });
             }
         })

@@ -117,8 +117,8 @@ impl<E: Entry> Leaves<E> {
         Map { root: self.heap.build(&scratch.0, 0), len: scratch.0.len(), entries: PhantomData }
     }
 
-    /// Moves the nodes of all maps that `take_map` has built to `heap`, which will be used to edit these maps. Drops
-    /// the entries that are in none of the maps.
+    /// Transfers the nodes of the finished maps to `heap`, which will be used to edit these maps. The finished maps are
+    /// all those that `take_map` has built. Entries that are in none of these maps are dropped.
     ///
     /// # Panics
     /// If `heap` has a different seed, or if `Heap::cut` has already been called on it.

@@ -1,8 +1,10 @@
 //! A small keyed hash function for map keys, deterministic for a given seed.
 //!
-//! Clients choose paths, so a client that could predict collisions could grow one bucket without limit. The function is
-//! of the multiply-and-fold family (wyhash, foldhash). Each step XORs two 8-byte words of input with masks, multiplies
-//! them to 128 bits, and folds the two halves of the product into one word.
+//! The function is keyed because clients choose the paths. A client that could predict collisions could grow one bucket
+//! without limit.
+//!
+//! The function belongs to the multiply-and-fold family (wyhash, foldhash). Each step XORs two 8-byte words of input
+//! with masks and multiplies the two results. It then folds the two halves of the 128-bit product into one word.
 //!
 //! The family has a known weakness: if one factor of the multiplication is zero, the other factor has no effect on the
 //! hash. An attacker who knows a mask can make a factor zero by sending the mask as input. foldhash with a *fixed*
@@ -128,7 +130,7 @@ mod tests {
         }
     }
 
-    /// Numbered names differ in a few low bits of a few bytes, which a weak hash distributes badly.
+    /// Numbered names differ only in a few low bits of a few bytes. A weak hash would distribute such names unevenly.
     #[test]
     fn every_bit_of_numbered_paths_is_balanced() {
         const N: u32 = 20_000;

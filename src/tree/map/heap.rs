@@ -43,8 +43,8 @@ use super::pool::Pool;
 /// allocation per write when every write creates a version.
 const SPARE_BAGS_MAX: usize = 16;
 
-/// The maximum capacity of a bag (garbage list) that is kept for reuse. The limit is needed because a snapshot's bag
-/// can grow to hundreds of thousands of nodes.
+/// A bag (garbage list) is kept for reuse only if its capacity is at most this many nodes. The limit is needed because
+/// the bag of a version that a snapshot holds can grow to hundreds of thousands of nodes.
 const SPARE_BAG_NODES_MAX: usize = 4096;
 
 /// The number of the first version that a heap creates.
@@ -62,8 +62,8 @@ impl Pin {
         self.0.version
     }
 
-    /// Releases the parts of the map that a walk has already visited, so that their replaced nodes can be freed early.
-    /// These parts must not be read in this version again; see the module documentation.
+    /// Releases the parts of the map that a walk has already visited. Nodes in these parts can then be freed early if
+    /// the writer has replaced them. These parts must not be read in this version again; see the module documentation.
     pub fn give_up(&self, passed: Passed) {
         // `Release` ordering ensures that all reads of these parts of the map happen before their nodes are freed.
         self.0.given_up.fetch_max(passed.0.0, Ordering::Release);
@@ -86,8 +86,8 @@ struct Pinned {
     graveyard: Arc<Graveyard>,
 }
 
-/// Holds the nodes of versions that readers still use after the heap is dropped. It is freed when the last reader
-/// releases its version.
+/// Readers may still use some versions after the heap is dropped. The graveyard then keeps the nodes of those versions
+/// alive. The graveyard is freed when the last reader releases its version.
 #[derive(Default)]
 struct Graveyard {
     left: OnceLock<(Vec<Node>, Pool)>,
@@ -126,10 +126,12 @@ struct Version {
 }
 
 impl Version {
-    /// Removes and returns one retired node that this version no longer needs, if there is one. Without readers, the
-    /// version needs none of its retired nodes. With readers, it needs a node until they release that node's part of
-    /// the map. While searching `bag`, this moves each needed node to `parts`. `budget` limits the number of moves, and
-    /// is decremented for each.
+    /// Removes and returns one retired node that this version no longer needs, if there is one. The version needs a
+    /// node until its readers have released the part of the map that contains the node. A version without readers needs
+    /// no retired nodes.
+    ///
+    /// The search moves nodes that are still needed from `bag` to `parts`. Each move decrements `budget`, and the
+    /// search of `bag` stops when `budget` reaches zero.
     fn take(&mut self, budget: &mut usize) -> Option<Node> {
         let Some(pin) = &self.pin else {
             return self.bag.pop().or_else(|| self.take_before(PARTS));
@@ -153,15 +155,15 @@ impl Version {
         self.take_before(usize::from(given_up.0))
     }
 
-    /// Removes and returns a node from one of the lists in `parts` whose index is below `part`.
+    /// Removes and returns a node from one of the first `part` lists in `parts`.
     fn take_before(&mut self, part: usize) -> Option<Node> {
         while self.first_part < part.min(self.parts.len()) {
             let node = self.parts[self.first_part].pop();
             if node.is_some() {
                 return node;
             }
-            // Free the emptied list, which is never filled again. From now on, `take` returns the nodes that would
-            // belong in it directly from `bag`.
+            // Free the emptied list, because it is never filled again. When `take` finds another node of this part in
+            // `bag`, it returns the node instead of moving it here.
             self.parts[self.first_part] = Vec::new();
             self.first_part += 1;
         }
@@ -291,9 +293,9 @@ impl Heap {
         true
     }
 
-    /// Rolls back to the older version that `to` keeps alive. Any nodes of that version that were retired in the
-    /// meantime become part of the current version again. Each map must also be rolled back with
-    /// [`Map::rewind`](super::Map::rewind) before its next edit. That call frees the map's newer nodes.
+    /// Rolls the heap back to the older version that the pin `to` keeps alive. If later edits have retired nodes of
+    /// that version, those nodes become part of the current version again. The caller must also roll back each map with
+    /// [`Map::rewind`](super::Map::rewind) before the next edit of that map. `Map::rewind` frees the map's newer nodes.
     ///
     /// A newer version stays readable for as long as a `Pin` refers to it.
     ///
@@ -307,9 +309,9 @@ impl Heap {
                 break;
             }
             assert!(version.number != to || !version.abandoned, "rewind to version {to}, which a rewind abandoned");
-            // This version's retired nodes were all retired after version `to`, or they would be in an older bag. Those
-            // created at or before `to` are therefore part of `to`. The rewind puts them back in use, so remove them
-            // from the bags.
+            // The nodes in this version's bags were all retired after version `to`. A node that was retired earlier
+            // would be in the bag of an older version. So each node here that was created at or before `to` is part of
+            // `to`. The rewind makes those nodes live again, so they must leave the bags.
             let stats = &mut self.stats;
             version.bags().for_each(|bag| {
                 bag.retain(|node| {
@@ -351,7 +353,7 @@ impl Heap {
         self.current
     }
 
-    /// The allocator for new nodes. Call [`Heap::count_new`] for each one.
+    /// The allocator for new nodes. Call [`Heap::count_new`] for each node that is allocated from it.
     #[inline(always)]
     pub(super) fn pool(&mut self) -> &mut Pool {
         &mut self.pool
@@ -366,8 +368,8 @@ impl Heap {
     /// otherwise after the last such version is dropped.
     ///
     /// # Safety
-    /// The node must be alive and not already retired (in a version's `bag`). It must no longer be reachable from any
-    /// root of the current version.
+    /// The node must be alive. It must not have been retired before, so it must not be in any version's `bag`. It must
+    /// no longer be reachable from any root of the current version.
     pub(super) unsafe fn retire(&mut self, node: Node) {
         let created = node.version();
         debug_assert!(created <= self.current, "node is newer than the current version");

@@ -93,8 +93,8 @@ pub trait Entry: Clone + Send + Sync + 'static {
     }
 }
 
-/// A map as it is in one version: its root node and its number of entries. Dropping it does not free its nodes;
-/// [`Map::clear`] does.
+/// The state of a map in one version: its root node and its number of entries. Dropping a `Map` does not free its
+/// nodes. Call [`Map::clear`] to free them.
 pub struct Map<E> {
     root: Slot,
     len: usize,
@@ -287,8 +287,8 @@ impl<E: Entry> Map<E> {
             KeyPosition::Shared(leaf, place) => {
                 // SAFETY: the leaf is in this map, so it is alive.
                 let clone = unsafe { leaf.as_ref() }.entry.clone();
-                // SAFETY: the leaf is in this map, and the clone's leaf replaces the only reference to it. The clone
-                // shares the nested maps, so they are not retired.
+                // SAFETY: the old leaf is in this map, and a new leaf with the clone replaces the only reference to the
+                // old one. The clone shares the old entry's nested maps, so those maps are not retired.
                 unsafe { self.replace(heap, trail, leaf, place, clone, hash) }
             }
             KeyPosition::Empty | KeyPosition::OtherLeaf(_) | KeyPosition::OtherBucket(_) => return None,
@@ -305,8 +305,8 @@ impl<E: Entry> Map<E> {
         *self = Self::new();
     }
 
-    /// Rolls this map back to version `to`. `was` is the handle that this map had in that version. Use it together with
-    /// [`Heap::rewind`]. The cost is proportional to the number of nodes created since that version.
+    /// Rolls this map back to version `to`. The argument `was` is this map's handle from that version. Use this method
+    /// together with [`Heap::rewind`]. The cost is proportional to the number of nodes created since version `to`.
     pub fn rewind(&mut self, heap: &mut Heap, to: &Pin, was: &Self) {
         // SAFETY: in the current version, the nodes that are newer than `to` are reachable only from `self.root`. The
         // next line replaces that root with the root of `was`, which cannot reach those nodes.
@@ -387,8 +387,9 @@ impl<E: Entry> Map<E> {
     /// is reached, which is modified in place.
     fn put(&mut self, heap: &mut Heap, mut trail: Trail, mut new: Slot) {
         while let Some((branch, index)) = trail.pop() {
-            // SAFETY: the branch is reachable from this map's root, so it is alive. It is modified only if it is
-            // writer-owned. Otherwise it is retired, and the next iteration makes its only parent point to the copy.
+            // SAFETY: the branch is reachable from this map's root, so it is alive. Only a writer-owned branch is
+            // modified. Any other branch is copied and retired, and the next iteration makes its only parent point to
+            // the copy.
             unsafe {
                 if branch.as_ref().version == heap.current() {
                     (*branch.as_ptr()).slots[index] = new;
@@ -403,8 +404,8 @@ impl<E: Entry> Map<E> {
         self.root = new;
     }
 
-    /// Like [`Map::put`], but for a removal. If a branch on `trail` (the path from the root) is left with only a few
-    /// leaves, it is replaced with a single bucket that holds them.
+    /// Like [`Map::put`], but for a removal. `trail` is the path from the root. If a branch on that path has only a few
+    /// leaves left, a single bucket with those leaves replaces the branch.
     fn put_less(&mut self, heap: &mut Heap, mut trail: Trail, mut new: Slot) {
         while let Some((branch, index)) = trail.pop() {
             // SAFETY: as in `put`. If a branch is replaced with a bucket, the branch is retired and its leaves move to
@@ -434,8 +435,9 @@ impl<E: Entry> Map<E> {
     /// # Safety
     /// `trail` must lead to `bucket`.
     unsafe fn push_to_bucket(&mut self, heap: &mut Heap, trail: Trail, bucket: Bucket, new: Slot, hash: u64) {
-        // SAFETY: the bucket is in this map, so it is alive. It is modified only if it is writer-owned. Otherwise its
-        // leaves move to a new node, and the only reference to the bucket is redirected to that node.
+        // SAFETY: the bucket is in this map, so it is alive. The bucket is modified in place only if it is writer-owned
+        // (it belongs to the current version). In all other cases its leaves move to a new node, and the only reference
+        // to the bucket is redirected to that node.
         unsafe {
             let len = bucket.len();
             let own = bucket.version() == heap.current();
@@ -496,7 +498,8 @@ impl Heap {
     /// # Safety
     /// The bucket is alive and in one of the writer's maps. The caller must replace the bucket with the result.
     unsafe fn without(&mut self, bucket: Bucket, index: usize, part: Part) -> Slot {
-        // SAFETY: the caller guarantees that the bucket is alive. It is written only if it is writer-owned.
+        // SAFETY: the caller guarantees that the bucket is alive. The bucket is modified in place only if the writer
+        // owns it, which means that it was created in the current version.
         unsafe {
             let slots = bucket.slots();
             if slots.len() == 2 {
@@ -613,8 +616,8 @@ fn refuse_nested<E: Entry>(old: &E) {
 /// node at `slot` itself and the nodes of nested maps.
 ///
 /// # Safety
-/// The nodes of the subtree are alive, hold entries of `E`, and are in no garbage list (bag) of the heap. After the
-/// call, no root of the current version may reach a node that the call has retired.
+/// The nodes of the subtree must be alive and hold entries of type `E`. They must not be in any garbage list (bag) of
+/// the heap. After the call, the retired nodes must not be reachable from any root of the current version.
 unsafe fn retire_newer<E: Entry>(heap: &mut Heap, slot: Slot, newer_than: u64) {
     // SAFETY (all blocks below): a retired node may be freed immediately, so children are retired before their parent.
     // The subtree of an old node can be skipped, because a child is never newer than its parent.
@@ -650,8 +653,8 @@ unsafe fn retire_newer<E: Entry>(heap: &mut Heap, slot: Slot, newer_than: u64) {
     }
 }
 
-/// Retires a leaf. Also retires the nodes of its nested maps that were created after version `newer_than`. `part` is
-/// the section of the map that contains the leaf (see the `part` module).
+/// Retires a leaf. In the leaf's nested maps, also retires every node that was created after version `newer_than`.
+/// `part` says which section of the map contains the leaf (see the `part` module).
 ///
 /// # Safety
 /// As for [`retire_newer`].

@@ -13,9 +13,9 @@
 //!   leaf     version | entry
 //! ```
 //!
-//! Every node begins with the number of the version that created it. Only the writer modifies a node, and only until
-//! `Heap::cut` ends that version. A parent is never older than its child, because changing a child rewrites its
-//! ancestors.
+//! Every node begins with the number of the version that created it. Only the writer modifies a node. Once `Heap::cut`
+//! has ended the node's version, the node is immutable. A parent is never older than its child, because changing a
+//! child also rewrites the child's ancestors.
 //!
 //! A slot has 48 bits for the address. That is enough, because user-space addresses fit in 47 bits on x86-64 and 48 on
 //! AArch64. A program can ask mmap for higher addresses, but allocators do not. [`Slot::new`] checks the address of
@@ -194,8 +194,10 @@ pub(super) struct Bucket(NonNull<BucketHead>);
 
 impl Bucket {
     /// Allocates a bucket for at least `cap` leaves. Buckets come in only a few sizes, so freed buckets are easy to
-    /// reuse. The pool may also reuse the memory of a freed bucket for leaves. A leaf takes 104 bytes for a znode and
-    /// 16 bytes for a child name, and each bucket size can be divided into such leaves without a remainder.
+    /// reuse.
+    ///
+    /// The pool may also split a freed bucket's memory into leaves. A leaf takes 104 bytes for a znode and 16 bytes for
+    /// a child name. Each bucket size can be divided into a mix of such leaves without a remainder.
     pub(super) fn allocate(pool: &mut Pool, version: u64, cap: usize) -> Self {
         const CAPS: [usize; 7] = [2, 6, 13, 17, 21, 25, BUCKET_SPLIT];
         // A bucket exceeds the largest of these sizes only if the hashes of its keys collide.
@@ -354,8 +356,8 @@ impl Kind {
 #[derive(Clone, Copy)]
 pub(super) struct Node {
     /// The node's address. Its upper bits also record which part of the map the node belongs to (see the `part`
-    /// module). [`Slot::new`] has checked that the address itself does not use these bits. They hold `Part::LAST` minus
-    /// the part's number. So a plain address, in which these bits are zero, means the default part, `Part::LAST`.
+    /// module). They hold `Part::LAST` minus the part's number. So a plain address, whose upper bits are zero, means
+    /// the default part, `Part::LAST`. [`Slot::new`] has checked that the address itself does not use these bits.
     address: NonNull<u8>,
     kind: &'static Kind,
 }
@@ -407,7 +409,7 @@ impl Node {
 
     /// The size of the node in bytes, excluding the data that its entry points to.
     pub(super) fn size(self) -> usize {
-        // SAFETY: alive and of this kind by the type's invariant.
+        // SAFETY: the type's invariant guarantees that the node is alive and that `self.kind` is its kind.
         unsafe { (self.kind.layout)(self.address()) }.size()
     }
 

@@ -24,7 +24,7 @@ use super::fanout::FANOUT;
 
 pub(super) const PARTS: usize = FANOUT * FANOUT;
 
-/// The number of a part of the map. A walk visits the parts in ascending order.
+/// An index that identifies one part of the map. A walk visits the parts in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Part(pub(super) u8);
 
@@ -44,13 +44,14 @@ impl Part {
     /// The part to which a leaf with this hash belongs.
     #[inline(always)]
     pub(super) fn of_hash(hash: u64) -> Self {
-        // The first digit is in the low four bits of the hash. Swap the two digits, so that parts sort in walk order.
+        // A part is identified by the hash's first two 4-bit digits. The first digit is in the lowest bits, so swap the
+        // two digits to make parts sort in walk order.
         Self((hash as u8).rotate_left(4))
     }
 
     /// Returns the `Part` of the branch or bucket that is the root's child at index `first`. A walk needs this node
-    /// until it has visited everything below it. The node therefore belongs to the last part whose first digit is
-    /// `first`.
+    /// until it has visited all of the node's descendants. The node therefore belongs to the last of the parts that
+    /// start with the digit `first`.
     #[inline(always)]
     pub(super) fn below(first: usize) -> Self {
         Self::at(first, FANOUT - 1)

@@ -1,15 +1,17 @@
 //! Memory for nodes. Each node size has a free list, and new memory is taken from large chunks.
 //!
-//! Each write allocates about six small nodes and frees six others, of varying sizes. To serve this pattern, a general
-//! allocator merges and splits blocks, and so touches neighboring blocks that are not in the CPU cache. With glibc,
-//! that takes a third of a write's time. Here the most recently freed node of a size is reused first, while it is still
-//! cached. Nodes have no allocator header and are packed in chunks.
+//! Each write allocates about six small nodes and frees six others, of varying sizes. To serve this pattern, a
+//! general-purpose allocator merges and splits blocks, and so touches neighboring blocks that are not in the CPU cache.
+//! With glibc, that takes a third of a write's time. This pool first reuses the most recently freed node of the
+//! requested size, which is still cached. Nodes have no allocator header and are packed in chunks.
 //!
-//! If the free list of the requested size is empty, the pool splits a larger free block before it uses fresh memory. A
-//! growing map leaves many larger blocks unused. The map's buckets fill up evenly, so they all outgrow their blocks at
-//! about the same time, and those blocks are freed together. Without splitting, a tree that grew to a million znodes
-//! would waste a tenth of its node memory on these blocks. The pieces of a split block are never merged again.
-//! Fragmentation is still bounded, because blocks are split only when more nodes of a size are needed than ever before.
+//! If the free list of the requested size is empty, the pool splits a larger free block before it uses fresh memory.
+//! This matters because a growing map leaves many larger blocks unused. The map's buckets fill up evenly, so they all
+//! outgrow their blocks and free them at about the same time. Without splitting, a tree that grew to a million znodes
+//! would waste a tenth of its node memory on these blocks.
+//!
+//! The pieces of a split block are never merged again. Fragmentation is still bounded: the pool splits a block only
+//! when the number of nodes of one size reaches a new maximum.
 //!
 //! Chunks return to the system only when the pool is dropped. A shrinking tree keeps its memory for later growth.
 //!
@@ -20,8 +22,8 @@ use std::ptr::{self, NonNull};
 
 use super::fanout::BRANCH_LEN;
 
-/// The size of the largest node that the pool serves. Larger nodes come from the system allocator. Examples are buckets
-/// of colliding keys and entries of several kilobytes.
+/// The size of the largest node that the pool serves. Larger nodes, such as buckets of colliding keys or entries of
+/// several kilobytes, come from the system allocator.
 const POOLED_MAX: usize = if cfg!(zoo_map_unpooled) { 0 } else { (u64::BITS as usize - 1) * STEP };
 /// Allocation sizes are multiples of this step, which is one machine word.
 const STEP: usize = size_of::<usize>();
@@ -190,8 +192,8 @@ impl Pool {
             }
         }
         self.non_empty |= other.non_empty;
-        // Keep the unused end of a chunk only if even the largest pooled node fits in it. `add_chunk` reuses these
-        // ends, and `allocate` then assumes that its node fits.
+        // Keep the unused end of a chunk only if it can hold the largest pooled node. `add_chunk` reuses these ends,
+        // and `allocate` then assumes that the requested node fits.
         let rests = [(NonNull::new(other.rest), other.rest_len)];
         let rests = rests.into_iter().filter_map(|(rest, len)| Some((rest?, len))).chain(other.other_rests.drain(..));
         self.other_rests.extend(rests.filter(|&(_, len)| len >= POOLED_MAX.max(STEP)));
@@ -247,7 +249,7 @@ mod tests {
         let large: Vec<_> = (0..1000).map(|_| pool.allocate(layout(272))).collect();
         let taken = (pool.chunks_len, pool.rest);
         for block in large {
-            // SAFETY: from this pool with this layout, and not used again.
+            // SAFETY: `block` was allocated from this pool with this layout, and is not used again.
             unsafe { pool.free(block, layout(272)) };
         }
         // Each freed block of 272 bytes splits into 11 blocks of 24 bytes, with 8 bytes left over.

@@ -29,7 +29,7 @@ const COUNT_LEN: usize = size_of::<Count>();
 /// The maximum reference count, which keeps the count from overflowing to zero. Only leaked clones can reach it.
 const OWNERS_MAX: u32 = u32::MAX / 2;
 
-/// Marks a long string: the real length follows in four bytes.
+/// A string starts with its length in one byte. If that byte is `LONG`, the next four bytes hold the real length.
 const LONG: u8 = u8::MAX;
 
 /// Immutable reference-counted bytes, shorter than 4 GiB. The handle is packed into 12 bytes.
@@ -55,7 +55,7 @@ impl SharedBytes {
             return Self { bytes: NonNull::dangling(), len };
         }
         let layout = Self::layout(len);
-        // The layout includes the count, so its size is not zero.
+        // The layout includes the reference count, so the layout's size is never zero.
         let block = blocks::allocate(layout);
         // SAFETY: the new block is aligned for `Count`, and is large enough for one `Count` plus `len` bytes.
         unsafe {
@@ -83,7 +83,7 @@ impl SharedBytes {
 
     /// Mutable access to the bytes, if this is the only owner.
     pub fn get_mut(&mut self) -> Option<&mut [u8]> {
-        // Acquire: reads by former owners happen before the caller's writes.
+        // The `Acquire` ordering ensures that all reads by former owners happen before the caller's writes.
         if self.count().is_some_and(|count| count.load(Ordering::Acquire) != 1) {
             return None;
         }
@@ -106,7 +106,8 @@ impl Deref for SharedBytes {
 
     #[inline]
     fn deref(&self) -> &[u8] {
-        // SAFETY: the `len` bytes are initialized. They cannot change while they are shared or their owner is borrowed.
+        // SAFETY: the `len` bytes are initialized. Only `get_mut` can change them, and it needs an exclusive borrow of
+        // their only owner. The result borrows `self`, which rules that out.
         unsafe { NonNull::slice_from_raw_parts(self.bytes, self.len as usize).as_ref() }
     }
 }

@@ -55,10 +55,11 @@ impl Drop for Token {
 
 /// Hash mode with well-distributed hashes.
 const GOOD: u8 = 0;
-/// Hash mode in which many keys agree in all 48 bits that select branches, and some also in their tag. Their buckets
-/// cannot be split.
+/// Hash mode in which the hashes of many keys are equal in all 48 bits that select branches. A bucket of such keys
+/// cannot be split. Some of these keys also have the same tag.
 const COLLIDING: u8 = 1;
-/// Hash mode in which keys differ only in the last level. This produces the deepest tries.
+/// Hash mode in which the keys take the same branch at every level of the trie except the last. This produces the
+/// deepest tries.
 const DEEP: u8 = 2;
 
 fn spoil<const HASH: u8>(hash: u64) -> u64 {
@@ -473,8 +474,8 @@ fn edits_within_a_version_copy_each_node_once() {
     world.end();
 }
 
-/// An old snapshot retains its own nodes, but not nodes that were both created and retired after it. This is why each
-/// version has its own list of retired nodes (its bag).
+/// An old version retains its own nodes, but not nodes that were both created and retired in later versions. To make
+/// this possible, each version has its own list of retired nodes (its bag).
 #[test]
 fn an_old_version_does_not_retain_nodes_of_later_versions() {
     let mut world = World::<GOOD>::new(3);
@@ -620,7 +621,8 @@ fn dropping_the_heap_frees_unpinned_entries() {
 #[cfg_attr(miri, ignore = "it leaks, as it should")]
 fn a_map_that_was_not_cleared_can_still_be_read() {
     let mut world = World::<GOOD>::new(8);
-    // Use enough memory that the allocator would return it to the system if it were freed.
+    // Make the map large. If dropping the heap wrongly freed the map's memory, the allocator would then return that
+    // memory to the operating system.
     (0..40_000).for_each(|_| world.edit(40_000));
     let World { heap, map, model, .. } = world;
     let seed = heap.seed();

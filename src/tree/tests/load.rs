@@ -1,5 +1,5 @@
-//! Tests that a tree that is loaded in parts equals the tree that transactions built, however it is split. Both trees
-//! must also behave the same afterwards.
+//! Builds a tree with transactions, and then loads a copy of it in parts. The two trees must be equal, no matter how
+//! the parts are split. They must also behave the same afterwards.
 
 use super::rules::World;
 use super::*;

@@ -297,8 +297,9 @@ impl Held {
     }
 }
 
-/// Returns the number of successful steps during which a quota with usage existed. The caller uses this to check that
-/// the random transactions exercise quotas.
+/// Applies `steps` random transactions to the tree and to the model, and compares the two. Returns the number of
+/// transactions that succeeded while some quota had a `zookeeper_stats` znode. The caller uses this number to check
+/// that the random transactions exercise quotas.
 fn run(seed: u64, steps: u64) -> u64 {
     let mut steps_with_quota = 0;
     let mut random = Random(seed);

@@ -26,8 +26,8 @@ fn records() -> Vec<TxnRecord<'static>> {
     records
 }
 
-/// Checks that the record has the tree's digest. The record of a rejected request must have none, because Apache adds
-/// no digest to it.
+/// Checks that the digest in the record equals the tree's digest. The record of a rejected request must have no digest,
+/// because Apache does not add one to such records.
 fn check_digest(tree: &Tree, record: &TxnRecord<'_>) {
     let digest = TxnDigest { version: TxnDigest::VERSION, tree: tree.view().digest() };
     let expected = (record.header.op != OpCode::ERROR).then_some(digest);
@@ -130,7 +130,7 @@ fn each_znode_matches_the_state_read_from_apache() {
 }
 
 /// Apache's snapshots are fuzzy, so Apache's recovery replays transactions that have already taken effect. Replaying
-/// any suffix of the log over the final state must therefore yield that state again.
+/// any suffix of the log on the final tree must therefore leave the tree unchanged.
 #[test]
 fn a_replay_over_a_later_state_yields_the_same_tree() {
     let records = records();

@@ -1,4 +1,4 @@
-//! Tests the check for data that would be lost if one tree state replaced another.
+//! Tests for the check that detects whether replacing one tree state with another would lose data.
 
 use super::rules::World;
 use super::*;

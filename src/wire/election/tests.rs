@@ -13,11 +13,12 @@ mod captured {
     /// to servers 2 and 3, and as a reply to observer 4.
     pub(super) const LOOKING: &str =
         "00000000000000000000000100000000000000000000000000000001000000000000000000000002000000b2";
-    /// Server 1's notification after it adopted server 2's better vote and moved to server 2's round, which was 7.
-    /// Server 1 sent the same bytes again when server 2 later sent a vote of round 3.
+    /// Server 1 sent this notification after it adopted server 2's better vote and moved to server 2's round (7). It
+    /// sent the same bytes again when server 2 later sent a vote for round 3.
     pub(super) const ROUND_7: &str =
         "00000000000000000000000200000000000000000000000000000007000000000000000000000002000000b2";
-    /// Server 1 had elected server 2 in round 20. This is its reply to a LOOKING notification from server 2.
+    /// Server 1's reply to a LOOKING notification from server 2. Server 1 had already elected server 2 as its leader in
+    /// round 20.
     pub(super) const FOLLOWING: &str =
         "00000001000000000000000200000000000000000000000000000014000000000000000000000002000000b2";
     /// Server 1's notification after it adopted a vote that it had received in the old 28-byte format. That vote was

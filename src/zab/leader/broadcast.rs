@@ -1,8 +1,8 @@
 //! Proposals, acks, commits, pings and syncs of an established leader (`Leader.propose`, `processAck`, `tryToCommit`,
 //! `processSync`).
 //!
-//! ACKs are recorded on arrival and counted when the caller polls, once per batch. An ACK covers all proposals on its
-//! link up to its zxid, because a link is FIFO and a learner has a single log.
+//! The leader records each ACK when it arrives, but counts the ACKs only when the caller polls, once per batch. An ACK
+//! covers all proposals on its link up to its zxid, because a link is FIFO and a learner has a single log.
 
 use bytes::Bytes;
 
@@ -53,7 +53,8 @@ impl Leader {
         self.outstanding.len()
     }
 
-    /// Sends a transaction to all followers; the caller appends it to its own log at the same time. Never waits.
+    /// Sends a transaction to all followers. At the same time, the caller appends the transaction to the leader's log.
+    /// This function never waits.
     ///
     /// At the last zxid of the epoch, the leader steps down instead of proposing (ZOOKEEPER-1277). The caller then
     /// drops this transaction and all other uncommitted ones.
@@ -147,9 +148,9 @@ impl Leader {
             self.outstanding.pop_front_if(|proposal| proposal.zxid <= through)
         {
             self.outstanding_bytes -= record.len();
-            // A quorum's ACK of this proposal proves that this server still leads, so the syncs that came before it can
-            // be answered. Answer them before the COMMIT. An Apache learner expects responses in request order, and
-            // stops answering all its clients if the order is wrong.
+            // A quorum has acknowledged this proposal, which proves that this server still leads. So the `sync`
+            // requests that came before the proposal can be answered. Answer them before sending the COMMIT. An Apache
+            // learner expects responses in request order, and stops answering all its clients if the order is wrong.
             self.answer_syncs_while(|sync| sync.after < zxid);
             let activates = designated.filter(|_| zxid == through);
             for (id, link) in self.links.iter().filter(|(_, link)| link.is_forwarding()) {
@@ -229,7 +230,8 @@ impl Leader {
         {
             return self.close(link, format!("more than {SYNCS_MAX} pending sync requests"));
         }
-        // Followers may have answered the current round of pings before the sync arrived, so wait for the next round.
+        // Only pings sent after the `sync` arrived can prove that this server still leads. Followers may have answered
+        // the current round of pings earlier, so wait for the next round.
         let round = self.ping_round + 1;
         self.syncs.push_back(PendingSync { link, after, round });
         if self.confirmed_round == self.ping_round {
@@ -273,8 +275,9 @@ impl Leader {
     }
 
     /// Rejects a [`LeaderAction::Revalidate`] for a live session that this learner is not allowed to own. The rejection
-    /// is sent in a ping, and Apache's learners ignore it. That is intended: the only rejection that they understand is
-    /// "expired", which would end the session for the client. A client that gets no answer tries another server.
+    /// is sent in a ping, where Apache's learners ignore it. The only rejection that they understand is "expired",
+    /// which would end the session for the client. It is better that their client gets no answer, because it then tries
+    /// another server.
     pub fn withhold(&mut self, link: LinkId, session: SessionId) {
         let (round, bytes, last) = (self.ping_round, self.proposed_bytes, self.last_proposed);
         let Some(entry) = self.links.get_mut(&link).filter(|link| link.moved.len() < MOVED_MAX) else { return };
@@ -285,8 +288,9 @@ impl Leader {
     }
 
     /// Handles a learner that still reports activity for a session that has moved to another server. The leader tells
-    /// the learner about the move in the next regular ping. It does not ping at once, because an Apache learner ignores
-    /// the notice and keeps the client's connection open. Every request of that client would then cause a ping.
+    /// the learner about the move in the next regular ping, not in an extra one. An Apache learner ignores this notice
+    /// and keeps the client's connection open. With extra pings, every request of that client would therefore cause
+    /// another ping.
     pub fn still_elsewhere(&mut self, link: LinkId, session: SessionId) {
         if let Some(link) = self.links.get_mut(&link).filter(|link| link.moved.len() < MOVED_MAX) {
             link.moved.push(session);

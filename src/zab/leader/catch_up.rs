@@ -1,10 +1,10 @@
 //! Lets a learner catch up before NEWLEADER. The leader sends it the records that were committed since its
 //! synchronization began, only as fast as the connection allows.
 //!
-//! Clients keep writing while a learner receives and installs a snapshot. Queuing that live traffic would fill the
-//! leader's memory. So the learner first gets the committed records in pieces, each after the previous one has been
-//! sent. They come from the [`History`], or from the log on disk if the history is too short. NEWLEADER and live
-//! traffic follow the last piece.
+//! Clients keep writing while a learner receives and installs a snapshot. If the leader queued those writes for the
+//! learner, they would fill the leader's memory. So the leader first sends the committed records in pieces, and starts
+//! a piece only after the previous one has been sent. The records come from the [`History`], or from the log on disk if
+//! the history is too short. After the last piece, the leader sends NEWLEADER and then live traffic.
 //!
 //! Installing a snapshot can take minutes. Our learners report that they are still installing ([`INSTALLING`]), and
 //! receive nothing until they finish. Apache's learners send no such report before NEWLEADER, so the leader sends them
@@ -19,9 +19,9 @@
 //! A pause must not span the activation of a reconfiguration, because the activation packet cannot be sent later. So at
 //! an activation, the leader closes the links of paused learners ([`Leader::close_paused`]).
 //!
-//! A learner that receives records more slowly than clients write them never catches up. For such a learner the leader
-//! holds one piece of records in memory. It also keeps the log segments that the learner still needs
-//! ([`Leader::log_needed`]), up to a size limit.
+//! If clients write faster than a learner receives the records, that learner never catches up. Even then, the leader
+//! holds only one piece of the learner's missing records in memory. The leader also keeps the log segments that the
+//! learner still needs ([`Leader::log_needed`]), up to a size limit.
 
 use bytes::Bytes;
 
@@ -33,9 +33,9 @@ use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket};
 use crate::zab::{History, INSTALLING};
 
-/// Limit on the live traffic queued for a learner that has not acknowledged NEWLEADER yet. Below the limit, the
-/// learner's keep-alive pings extend the deadline for that ACK. Once the limit is reached, pings no longer extend the
-/// deadline, so that the queue cannot grow forever.
+/// The limit on the bytes of new proposals queued for a learner that has not acknowledged NEWLEADER yet. Below the
+/// limit, the learner's keep-alive pings extend the deadline for that ACK. Once the limit is reached, pings no longer
+/// extend the deadline, so that the queue cannot grow forever.
 pub(super) const UNTAKEN_BYTES_MAX: u64 = 64 << 20;
 
 impl Leader {
@@ -75,8 +75,8 @@ impl Leader {
         }
     }
 
-    /// The leader must keep all log records after the returned zxid, for learners that are catching up. Returns `None`
-    /// if there are no such learners.
+    /// Returns the zxid after which the leader must keep all log records, because learners that are catching up still
+    /// need them. Returns `None` if no learner is catching up.
     pub fn log_needed(&self) -> Option<Zxid> {
         let needs_log = |link: &&Link| link.is_catching_up() || link.stage == Handshake::Paused;
         self.links.values().filter(needs_log).map(|link| link.taken).min()
@@ -118,7 +118,8 @@ impl Leader {
     }
 
     fn send_log(&mut self, id: LinkId, after: Zxid, history: &History) {
-        // Stop at this server's durable zxid: other servers may have committed records that its log still lacks.
+        // Send records only up to this leader's durable zxid. A quorum of other servers may have committed records that
+        // are not yet in the leader's own log.
         let through = history.last_record().min(self.durable);
         if let Some(link) = self.links.get_mut(&id) {
             link.is_waiting = through <= after;
@@ -140,8 +141,8 @@ impl Leader {
     fn send_new_leader(&mut self, id: LinkId) {
         let text = Bytes::from(self.configuration_for_new_leader().to_text());
         self.send(id, QuorumPacket::with_data(PacketType::NEWLEADER, self.start_of_epoch(), text));
-        // Hold back new proposals only from an untrusted non-member, until it acknowledges NEWLEADER. A leader that is
-        // not yet established has no new proposals to hold back.
+        // An untrusted non-member gets no new proposals until it acknowledges NEWLEADER. Other learners get them at
+        // once. If the leader is not established yet, there are no new proposals, so no learner is paused.
         let is_paused =
             self.phase == LeaderPhase::Established && self.links.get(&id).is_some_and(|link| self.is_limited(link));
         if !is_paused {
@@ -189,8 +190,8 @@ impl Leader {
     /// Checks that there is no gap between the history and the uncommitted proposals.
     pub(super) fn assert_is_committed(&self, history: &History) {
         let expected = if self.committed.counter() == 0 { self.summary.last } else { self.committed };
-        // Compare `last_record`, not `last_processed`. The latter can be the start of an epoch without proposals, and
-        // no record has that zxid.
+        // Compare with `last_record`, not with `last_processed`. In an epoch without proposals, `last_processed` can be
+        // the zxid that starts the epoch, and no record has that zxid.
         assert!(
             history.last_record() == expected,
             "the tree is at {} while the leader committed {}: every Commit is carried out before the next packet",

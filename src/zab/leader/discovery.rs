@@ -199,10 +199,10 @@ impl Leader {
     /// Whether a quorum has promised to follow this epoch, and the leader has every record that an earlier quorum may
     /// have acknowledged.
     ///
-    /// Normally a server counts towards this quorum only if it is not ahead of the leader, that is, if its history is
-    /// not longer. There is one exception: a server that is ahead can count towards the quorum of the proposed
-    /// configuration, and its extra records are then truncated. The exception never applies to the committed
-    /// configuration, because a voter that is ahead can become leader itself.
+    /// A server is *ahead* if its history is longer than the leader's. Normally such a server does not count towards
+    /// this quorum. As an exception, it can count towards the quorum of the proposed configuration, and its extra
+    /// records are then truncated. It never counts towards the quorum of the committed configuration, because a voter
+    /// of that configuration that is ahead can become leader itself.
     fn is_accepted(&self) -> bool {
         let electing: Vec<_> = self.electing.iter().copied().collect();
         let may_overrule = self.options.is_counted
@@ -214,11 +214,13 @@ impl Leader {
     /// Whether a reconfiguration was proposed in this leader's current epoch, but this leader's log ends before the
     /// reconfiguration's record.
     ///
-    /// If so, the servers that the reconfiguration adds may be ahead of this leader, and the leader may truncate their
-    /// histories. The caller must first check that the servers that are not ahead form a quorum of the committed
-    /// configuration. Truncation is then safe, because no server in that quorum has acknowledged the reconfiguration or
-    /// a later leader. So the reconfiguration never took effect, and the added servers cannot have committed anything
-    /// on their own.
+    /// If so, the servers that the reconfiguration adds may be ahead of this leader. The leader is allowed to truncate
+    /// their histories under one condition, which the caller must check. The servers that are not ahead must form a
+    /// quorum of the committed configuration.
+    ///
+    /// Truncation is then safe, because no server in that quorum has acknowledged the reconfiguration or a later
+    /// leader. So the reconfiguration never took effect, and the added servers cannot have committed anything on their
+    /// own.
     fn lacks_proposal(&self) -> bool {
         let proposal = Zxid(self.options.newest().version);
         proposal.0 > self.options.membership.version
@@ -288,8 +290,8 @@ impl Leader {
     }
 
     pub(super) fn try_establish(&mut self, now: Instant) {
-        // A quorum of other servers is not enough. The leader must have saved the epoch too, which counts as its own
-        // ACK.
+        // `has_quorum` also requires the leader's own ACK, so a quorum of other servers is not enough. The leader adds
+        // its own ACK once it has saved the epoch.
         if self.phase != LeaderPhase::Synchronizing || !self.has_quorum(&self.new_leader_acks) {
             return;
         }
@@ -323,8 +325,9 @@ impl Leader {
         }
     }
 
-    /// Tells the leader that a voter is looking for another leader (`reportLookingSid`, ZOOKEEPER-3109). If the leader
-    /// has not chosen its epoch within `leader.maxTimeToWaitForEpoch`, it steps down without waiting for initLimit.
+    /// Tells the leader that a voter is looking for another leader (`reportLookingSid`, ZOOKEEPER-3109). The leader
+    /// steps down at once if `leader.maxTimeToWaitForEpoch` has passed and it still has not chosen its epoch. It does
+    /// not wait for initLimit in that case.
     pub fn voter_looking(&mut self, now: Instant, voter: ServerId) {
         let Some(wait) = self.options.max_time_to_wait_for_epoch_ms else { return };
         if self.phase == LeaderPhase::CollectingEpochs

@@ -1,6 +1,6 @@
 //! Tracks whether the servers of an ensemble support a session password key (see `session::password`). Apache's servers
-//! and earlier releases of this server do not. A client whose password is derived from the key cannot resume its
-//! session on those servers.
+//! and earlier releases of this server do not support the key. On those servers, a client cannot resume its session
+//! with a password that is derived from the key.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use crate::wire::quorum::{LearnerInfo, PacketType, QuorumPacket};
 use crate::wire::session_key::KeyUse;
 use crate::zab::Strangers;
 
-/// After the leader stops using the session password key, a server without key support must wait this long to join. The
-/// delay lets clients reconnect and get passwords that the joining server can check. The Java client waits up to a
-/// second before it reconnects.
+/// After the leader stops using the session password key, a server that does not support the key must wait this long
+/// before joining. During the delay, clients reconnect and get passwords that the joining server can check. The Java
+/// client waits up to a second before it reconnects.
 const RECONNECT: Duration = Duration::from_secs(2);
 
 /// The state from which the leader decides whether the ensemble can use a session password key.
@@ -34,7 +34,7 @@ pub enum KeyPlan {
     /// All members support session password keys. Activate a key, or propose the active key again for members that lack
     /// it.
     Use,
-    /// A server does not support session password keys. Withdraw the key.
+    /// At least one server does not support session password keys. Withdraw the key.
     Withdraw,
 }
 
@@ -46,7 +46,7 @@ impl Leader {
         }
     }
 
-    /// Whether a server has reported its support (or lack of support) for session password keys since the last call.
+    /// Returns true if, since the last call, a server has reported whether it supports session password keys.
     pub const fn take_key_news(&mut self) -> bool {
         std::mem::replace(&mut self.keys.has_news, false)
     }
@@ -81,8 +81,8 @@ impl Leader {
         (!may_come_back && members.all(|id| is_here(*id))).then_some(KeyPlan::Use)
     }
 
-    /// Records that the leader has proposed `plan` for the session password key. Every learner that supports the key
-    /// will receive the proposal, so this updates their `KeyUse` immediately.
+    /// Call this when the leader has proposed `plan` for the session password key. It updates the `KeyUse` of every
+    /// learner that supports the key. The update is immediate, because all these learners will receive the proposal.
     pub fn key_proposed(&mut self, plan: KeyPlan) {
         for link in self.links.values_mut().filter(|link| link.key != KeyUse::Unable) {
             link.key = if plan == KeyPlan::Use { KeyUse::InUse } else { KeyUse::Unused };
@@ -149,8 +149,8 @@ impl Leader {
         }
     }
 
-    /// Returns the earliest time at which [`Self::admit_waiting`] can admit a server. Returns `None` if no server is
-    /// waiting, or if the session password key must be withdrawn first.
+    /// Returns the earliest time at which [`Self::admit_waiting`] can admit a server that does not support the session
+    /// password key. Returns `None` if no such server is waiting, or if the leader must withdraw the key first.
     pub(super) fn admits_waiting_at(&self) -> Option<Instant> {
         self.admits_unable_at().filter(|_| self.links.values().any(|link| link.held.is_some()))
     }

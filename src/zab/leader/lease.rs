@@ -16,7 +16,7 @@ use super::{Leader, LeaderPhase};
 use crate::ids::SessionId;
 use crate::time::Instant;
 
-/// Records when each round of pings began, to determine when a quorum last confirmed this leader.
+/// The start times of the ping rounds. The leader uses them to determine when a quorum last confirmed its leadership.
 #[derive(Debug, Default)]
 pub(super) struct Rounds {
     /// The number and start time of each ping round that no quorum has answered yet, oldest first.
@@ -39,7 +39,8 @@ impl Rounds {
 }
 
 impl Leader {
-    /// The time until which this leader may answer reads. It is in the past if a quorum must first confirm the leader.
+    /// The time until which this leader may answer reads. The result is in the past if the leader has no valid lease. A
+    /// quorum must then confirm the leader before it answers reads.
     pub fn serves_until(&self) -> Instant {
         self.rounds.confirmed_at.map_or(Instant(0), |confirmed_at| confirmed_at + self.options.lease())
     }

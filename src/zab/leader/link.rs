@@ -61,15 +61,16 @@ pub(super) struct Link {
     pub(super) peer_last: Zxid,
     /// During catch-up: the last committed record queued for sending.
     pub(super) sent: Zxid,
-    /// During catch-up: the last committed record that is known to have left the send queue. The leader keeps its log
-    /// after this zxid, because it may still have to read those records for the learner.
+    /// During catch-up: the last committed record that is known to have left the send queue. The leader retains the log
+    /// records that follow this one, because it may still have to read them for the learner.
     pub(super) taken: Zxid,
     /// Whether the leader has paused this learner's catch-up although the send queue is empty. The leader waits either
     /// for the learner to install a snapshot, or for the next records to become durable in the leader's own log.
     pub(super) is_waiting: bool,
     /// Whether the learner reports that it is still receiving or installing a snapshot.
     pub(super) is_installing: bool,
-    /// When the current stage times out. In `Serving`, every packet extends it.
+    /// The time at which the current stage times out. In `Serving`, every packet from the learner extends this
+    /// deadline.
     pub(super) deadline: Instant,
     /// The learner counts as alive up to and including this tick.
     pub(super) alive_until_tick: u64,
@@ -82,8 +83,8 @@ pub(super) struct Link {
     /// Sessions that have moved from this learner to another server. The next ping lists them, so that the learner
     /// closes their connections.
     pub(super) moved: Vec<SessionId>,
-    /// The value that the leader's `proposed_bytes` counter had at the last proposal known to have been sent on this
-    /// link. Subtracting it from the current counter gives an estimate of the link's backlog.
+    /// The leader's `proposed_bytes` counter, as of the last proposal that this link is known to have sent. The
+    /// counter's current value minus this value is an estimate of the link's backlog.
     pub(super) taken_bytes: u64,
     /// The last ping round that the learner answered.
     pub(super) confirmed_round: u64,
@@ -137,9 +138,11 @@ impl Link {
         Some(packet)
     }
 
-    /// Records a lease request, or drops it if too many are unanswered. Dropping a request is safe. The learner matches
-    /// each answer with its oldest unanswered request, and starts its lease at the time that it sent that request. So a
-    /// dropped request can only make the lease end earlier.
+    /// Records a lease request from the learner, or drops it if too many are unanswered.
+    ///
+    /// Dropping a request is safe. The learner assumes that each answer belongs to its oldest unanswered request, and
+    /// measures the lease from when that request was sent. After a drop, the learner matches answers with requests that
+    /// are too old, so its lease can only end earlier.
     pub(super) fn asked(&mut self, now: Instant) {
         if self.questions.len() < QUESTIONS_MAX {
             self.questions.push_back(now);

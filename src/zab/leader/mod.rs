@@ -10,17 +10,17 @@
 //!
 //! This leader differs from Apache's in three ways, which the next three paragraphs describe.
 //!
-//! A member may have accepted a later epoch from another leader, which then failed. Such a member cannot join this
-//! leader, and is kept waiting. Once this leader has led for initLimit, it steps down so that the next leader can
-//! choose an epoch above the member's ([`Leader::promised_beyond`]). Stepping down and choosing a later epoch are
-//! always safe. A member that keeps reporting higher epochs causes at most one election per initLimit. A non-member
-//! causes none.
+//! A member may have accepted a later epoch from another leader that has since failed. That member cannot join this
+//! leader, so it has to wait. Once this leader has led for initLimit, it steps down, so that the next leader can choose
+//! an epoch above the member's ([`Leader::promised_beyond`]). It is always safe to step down and to choose a later
+//! epoch. A member that keeps reporting higher epochs causes at most one election per initLimit. A non-member cannot
+//! cause an election.
 //!
-//! A leader can establish its epoch even if its quorum needs a member whose history is longer than the leader's. This
-//! case arises when a proposed configuration adds that member (seed 1250 of the simulator). The member cannot become
-//! leader itself, because the voters do not know it yet. The leader first checks that every possible quorum contains a
-//! server that is not ahead of the leader. Such a server lacks the member's extra records. So no quorum can have
-//! acknowledged those records, and truncating them is safe.
+//! A leader can establish its epoch even if its quorum needs a member that is ahead (has a longer history than the
+//! leader). This case arises when a proposed configuration adds that member (seed 1250 of the simulator). The member
+//! cannot become leader itself, because the voters do not know it yet. Before the leader truncates the member's extra
+//! records, it checks that every possible quorum contains a server that is not ahead. Such a server lacks the extra
+//! records. So no quorum can have acknowledged them, and truncating them is safe.
 //!
 //! The leader answers a SYNC only after a quorum has answered a ping that was sent after the SYNC arrived. So a leader
 //! that was replaced without noticing answers no SYNC, and a read after a sync is linearizable.
@@ -58,9 +58,11 @@ use crate::wire::quorum::{
     revalidated_to_bytes,
 };
 
-/// Maximum number of learner connections (links). An ensemble has at most 255 members, and each may reconnect before
-/// the leader notices that its old link has closed. At the limit, a new link evicts a link whose peer has not
-/// identified itself. If there is no such link, it evicts a stranger's link.
+/// Maximum number of learner connections (links). An ensemble has at most 255 members. Each may have two links, because
+/// it may reconnect before the leader notices that its old link has closed.
+///
+/// At the limit, a new link evicts a link whose peer has not identified itself. If all peers have identified
+/// themselves, the new link evicts a stranger's link.
 pub const LINKS_MAX: usize = 512;
 
 /// The number of uncommitted proposals at which [`Leader::has_room`] turns false. At twice this number the leader steps
@@ -169,8 +171,8 @@ pub enum LeaderAction {
         session: SessionId,
         /// The requested timeout.
         timeout_ms: i32,
-        /// The client's password. It is set only if the learner cannot check it. If the password is wrong, the request
-        /// must not affect the session.
+        /// The client's password, which is present only if the learner cannot check the password itself. If the
+        /// password is wrong, the request must not affect the session.
         password: Option<Password>,
     },
     /// A learner reports client activity in these sessions.
@@ -180,7 +182,8 @@ pub enum LeaderAction {
         /// Sessions and their timeouts in milliseconds.
         sessions: Vec<(SessionId, i32)>,
     },
-    /// The oldest `sync` that was queued for a local client with [`Leader::sync_request`] is complete.
+    /// A local client's `sync` request is complete. It is the oldest one that was queued for local clients with
+    /// [`Leader::sync_request`].
     SyncDone,
     /// The term is over: close all links and start an election. This is the last action.
     StepDown {
@@ -200,7 +203,7 @@ pub enum LeaderPhase {
     CollectingAcks,
     /// The leader is saving its `currentEpoch`, and learners are synchronizing.
     SavingCurrent,
-    /// Waits for a quorum that holds the leader's history.
+    /// The leader waits until a quorum holds its history.
     Synchronizing,
     /// The epoch is established, and the leader can propose transactions.
     Established,
@@ -270,7 +273,8 @@ pub struct Leader {
     /// The deadline for stepping down, set when a reconfiguration designates another leader. Once this tick has passed,
     /// the leader steps down even if learners are still connected.
     retires_at_tick: Option<u64>,
-    /// A reconfiguration that this term has activated. Set until a quorum is known to have saved it.
+    /// A reconfiguration that the leader has activated in this term. The field is cleared once the leader knows that a
+    /// quorum has saved the new configuration.
     unsaved: Option<Unsaved>,
     /// Whether this server is still saving a configuration. See [`Leader::set_saving`].
     is_saving: bool,
@@ -286,7 +290,8 @@ pub struct Leader {
     next_half_tick: Option<Instant>,
     half: bool,
     established: Option<Instant>,
-    /// The highest epoch that a member has promised to another leader, if it is higher than this leader's epoch.
+    /// The highest epoch that a member has promised to another leader. Only epochs that are higher than this leader's
+    /// own epoch are recorded.
     promised_beyond: Option<Epoch>,
     keys: Keys,
     actions: VecDeque<LeaderAction>,
@@ -375,8 +380,8 @@ impl Leader {
         self.retire_if_alone();
     }
 
-    /// Reports that the learner is still receiving or installing the history, and extends the learner's deadline. If
-    /// the learner is a voter, also extends the deadline of the leader's current phase.
+    /// Call this while the learner on `link` is still receiving or installing the history. The call extends the
+    /// learner's deadline. If the learner is a voter, the call also extends the deadline of the leader's current phase.
     pub fn sync_progress(&mut self, now: Instant, link: LinkId) {
         let deadline = now + self.options.init_timeout();
         let alive = self.tick + u64::from(self.options.init_limit);
@@ -467,7 +472,8 @@ impl Leader {
     pub fn revalidated(&mut self, link: LinkId, session: SessionId, valid: bool) {
         if let Some(entry) = self.links.get_mut(&link).filter(|link| link.stage == Handshake::Serving) {
             if valid {
-                // The session is back on this learner. Drop the "moved" notice, which would close its new connection.
+                // The session is back on this learner. Remove it from `moved`, or the next ping would tell the learner
+                // to close the session's new connection.
                 entry.moved.retain(|moved| *moved != session);
             }
             let data = revalidated_to_bytes(session, valid);
@@ -532,7 +538,7 @@ impl Leader {
     }
 
     /// Steps down if a member cannot join because it has promised a higher epoch to another leader. The next leader can
-    /// then choose an epoch above the promised one. This leader steps down only after its term has lasted `initLimit`.
+    /// then choose an epoch above the promised one. Does nothing until the current term has lasted `initLimit`.
     pub(super) fn make_room_for_promises(&mut self, now: Instant) {
         if self.established.is_none_or(|since| now.since(since) < self.options.init_timeout()) {
             return;
@@ -577,8 +583,8 @@ impl Leader {
             }
             let mut alive = vec![self.options.my_id];
             // Observers send no ACKs for proposals, so they do not count toward the quorum, even if a proposed
-            // configuration makes them voters. The exception is the term's first `syncLimit` ticks, which gives them
-            // time to reconnect as followers.
+            // configuration makes them voters. During the term's first `syncLimit` ticks, however, such observers do
+            // count. This gives them time to reconnect as followers.
             let is_starting = self.tick <= u64::from(self.options.sync_limit);
             let alive_links = self
                 .links

@@ -63,16 +63,18 @@ impl Leader {
         }
     }
 
-    /// The configuration to send with NEWLEADER, which the learner activates at UPTODATE. Before the term is
-    /// established, the leader sends the newest configuration, because establishing the term activates that
-    /// configuration. In an established term, the leader sends the active configuration, because a newer one proposed
-    /// in this term may never commit.
+    /// Returns the configuration to send with NEWLEADER. The learner activates it at UPTODATE.
+    ///
+    /// Before the term is established, this is the newest configuration, which becomes active when the term is
+    /// established. Afterwards, it is the active configuration, because a newer one proposed in this term may never
+    /// commit.
     pub(super) fn configuration_for_new_leader(&self) -> &Membership {
         if self.phase == LeaderPhase::Established { &self.options.membership } else { self.options.newest() }
     }
 
-    /// Activates the newest configuration at the start of the term. By then, quorums of both the committed and the
-    /// newest configuration have accepted it by acknowledging NEWLEADER (ZOOKEEPER-1324).
+    /// Activates the newest configuration at the start of the term. By then, two quorums have accepted it by
+    /// acknowledging NEWLEADER: a quorum of the committed configuration and a quorum of the newest one
+    /// (ZOOKEEPER-1324).
     pub(super) fn activate_newest(&mut self) {
         if self.options.reconfig_enabled {
             let designated = self.designated_leader(self.start_of_epoch());
@@ -100,8 +102,9 @@ impl Leader {
         }
     }
 
-    /// Sets whether this server is still saving a configuration. During that time, a `sync` is answered only after a
-    /// quorum has logged a later proposal. The usual ping round is not enough.
+    /// Sets whether this server is still saving a configuration. Normally a `sync` is answered once a quorum has
+    /// answered a round of pings. While this server is saving, the `sync` must wait until a quorum has logged a later
+    /// proposal.
     ///
     /// The reason is that a learner may use a `sync` to ask whether a quorum has saved a reconfiguration. A ping round
     /// always counts the leader as part of the quorum. So the round could report success although the leader has not
@@ -119,9 +122,10 @@ impl Leader {
         }
     }
 
-    /// Assumes that a disconnected learner has saved the new configuration. Learners save it before they disconnect to
-    /// follow the newly designated leader. The assumption is wrong if the learner crashed. In the worst case, the new
-    /// members then cannot start without a server of the previous configuration.
+    /// Handles a learner that disconnects during a change of leader, and counts it as having saved the new
+    /// configuration. Learners save the configuration before they disconnect to follow the newly designated leader. A
+    /// learner that crashed may not have saved it. In the worst case, the new members then need a server of the
+    /// previous configuration in order to start.
     pub(super) fn learner_left(&mut self, id: LinkId) {
         let Some(link) = self.links.get(&id).filter(|link| link.has_joined()) else { return };
         let Some(unsaved) = self.unsaved.as_mut().filter(|_| self.retires_at_tick.is_some()) else { return };
@@ -133,8 +137,9 @@ impl Leader {
     }
 
     /// Chooses the leader for the newest configuration. This server stays leader if it is still a voter at the same
-    /// address. Otherwise the voter that has acknowledged the highest zxid is chosen, provided that this zxid is at
-    /// least `through`. If no voter qualifies, this server stays leader and must move to its new address.
+    /// address. Otherwise the candidates are the voters that have acknowledged at least the zxid `through`. The
+    /// candidate with the highest acknowledged zxid is chosen. If there is no candidate, this server stays leader and
+    /// must move to its new address.
     pub(super) fn designated_leader(&self, through: Zxid) -> ServerId {
         let (present, newest) = (&self.options.membership, self.options.newest());
         let my_id = self.options.my_id;

@@ -32,8 +32,8 @@ impl Leader {
         match self.links.get(&link) {
             Some(link) if self.options.decides_term(link.server, link.observer) => LearnerRank::Voter,
             Some(link) if link.stage > Handshake::Greeting && !self.is_limited(link) => LearnerRank::Observer,
-            // A stranger in this stage already has its snapshot. Rank it as an observer, because it would time out if
-            // it had to wait under the limits for strangers.
+            // A stranger in this stage already has its snapshot. It would time out if it had to wait under the limits
+            // for strangers, so it gets the rank of an observer.
             Some(link) if link.stage == Handshake::Resuming => LearnerRank::Observer,
             _ => LearnerRank::Stranger,
         }
@@ -49,8 +49,8 @@ impl Leader {
         self.links.contains_key(&link)
     }
 
-    /// The link of `server`, and whether that server is following (true) or still joining (false). A following server
-    /// is returned only if its link was active within the last tick.
+    /// Returns the link of `server`, and a flag: true if that server is following, false if it is still joining. If the
+    /// server is following but its link was not active within the last tick, returns `None`.
     pub fn present(&self, now: Instant, server: ServerId) -> Option<(LinkId, bool)> {
         let tick = 2 * self.half_tick;
         let (id, link) =
@@ -91,8 +91,8 @@ impl Leader {
         }
     }
 
-    /// The maximum bytes of proposals that may be queued on this link. Untrusted strangers share a single limit, which
-    /// is as large as the limit of one member.
+    /// The maximum number of bytes of proposals that may be queued on this link. All untrusted strangers together get
+    /// only as much as one member.
     pub(super) fn link_bytes_max(&self, link: &Link) -> u64 {
         if !self.is_limited(link) {
             return LINK_BYTES_MAX;

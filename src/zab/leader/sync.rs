@@ -1,10 +1,10 @@
 //! Chooses between DIFF, TRUNC and SNAP, and sends the packets. The choice is a pure function (Apache's
 //! `LearnerHandler.syncFollower`).
 //!
-//! A DIFF is possible only if the leader can find the learner's last zxid in its history, the in-memory ring of
-//! committed records. That zxid must be the leader's own last zxid, the zxid of a record in the ring, or the zxid just
-//! before the ring's first record. It may also be the start of an epoch within the ring, because no transaction can be
-//! missing there.
+//! The leader keeps its history, the recently committed records, in an in-memory ring. A DIFF is possible only if the
+//! learner's last zxid is a point in that history. The leader's own last zxid and the zxid of each record in the ring
+//! are such points. So is the zxid just before the ring's first record. The start of an epoch within the ring also
+//! qualifies, because no transaction can be missing there.
 //!
 //! If the learner's log ends with records that the leader does not have, the leader sends TRUNC. Every other case needs
 //! a snapshot (ZOOKEEPER-4352, ZOOKEEPER-3526).
@@ -57,7 +57,8 @@ pub fn plan(history: &History, peer: Zxid, force_snapshot: bool) -> SyncPlan {
     } else if peer == history.base() || history.contains(peer) || is_epoch_start {
         SyncPlan::Diff { announce: max, from: peer }
     } else {
-        // We lack the learner's last record. Send TRUNC if our next record is in the same epoch, and SNAP otherwise.
+        // The learner's last record is not in the leader's history. Find the leader's first record after that zxid.
+        // Send TRUNC if the two records have the same epoch, and SNAP otherwise.
         let next = history.after(peer).next().map(|(zxid, _)| *zxid);
         match next {
             Some(next) if next.epoch() == peer.epoch() => SyncPlan::Trunc { to: history.before(peer) },
@@ -73,7 +74,8 @@ impl Leader {
     /// NEWLEADER (ZOOKEEPER-3104); uncommitted proposals (followers only); live traffic. To preserve this order, the
     /// caller must send the data of the `Send`, `SendSnapshot` and `SendLog` actions in the order of those actions.
     ///
-    /// Apache's leader sends uncommitted proposals before NEWLEADER. This one sends them after it, for two reasons:
+    /// Apache's leader sends uncommitted proposals before NEWLEADER. This server sends them after NEWLEADER, for two
+    /// reasons:
     /// - Apache's learners before 3.9.3 drop uncommitted proposals at NEWLEADER. If the COMMIT arrives before UPTODATE,
     ///   they abort synchronization with an incomplete tree, and may later lead with it (ZOOKEEPER-4394,
     ///   ZOOKEEPER-4712). With 3.8.0 we saw this lose acknowledged writes.

@@ -217,8 +217,8 @@ fn a_follower_that_is_ahead_of_the_leader_is_refused() {
 }
 
 /// Regression test for simulator seed 1250. Server 4 has logged the reconfiguration that adds it, but the record is not
-/// committed. Only three of the four servers are up, so the leader needs server 4 for a quorum, although server 4 has a
-/// longer history. Server 4 cannot become the leader instead, because the others do not know that it is eligible.
+/// committed. Server 4 has a longer history than the leader. It still cannot become the leader, because the others do
+/// not know that it is eligible. Only three of the four servers are up, so the leader needs server 4 for a quorum.
 #[test]
 fn a_leader_truncates_records_that_no_quorum_can_have_acknowledged() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=400000007";
@@ -247,8 +247,8 @@ fn a_leader_truncates_records_that_no_quorum_can_have_acknowledged() {
 
 /// Seed 6450 of the simulator: servers 4 to 6 are a quorum of the proposed configuration, and their logs are longer
 /// than the leader's. They may have committed their extra records without this leader. That is possible only if a
-/// quorum of the old configuration has acknowledged the reconfiguration or a later leader. The leader must rule out
-/// both cases before it truncates their logs.
+/// quorum of the old configuration has acknowledged either the reconfiguration or a later leader. The leader must rule
+/// out both cases before it truncates the logs of servers 4 to 6.
 #[test]
 fn a_leader_overrules_new_members_only_if_the_old_quorum_lacks_the_proposal() {
     let text = "server.1=a:1:2\nserver.4=d:1:2\nserver.5=e:1:2\nserver.6=f:1:2\nversion=";
@@ -271,9 +271,9 @@ fn a_leader_overrules_new_members_only_if_the_old_quorum_lacks_the_proposal() {
     }
 }
 
-/// Server 3 has records that servers 1 (the leader) and 2 lack. With four voters, every quorum includes server 1 or 2,
-/// so these records seem uncommitted and safe to truncate. But servers 1 and 2 are not a quorum, so they may not know
-/// the newest configuration. The leader must keep waiting.
+/// Server 3 has records that the leader (server 1) and server 2 lack. With four voters, every quorum includes server 1
+/// or 2, so these records seem uncommitted and safe to truncate. But servers 1 and 2 are not a quorum. They may both
+/// have missed a newer configuration, which has different quorums. So the leader must keep waiting.
 #[test]
 fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=400000007";
@@ -755,7 +755,8 @@ fn the_leader_handles_forwarded_requests_touches_and_revalidations() {
     assert!(is_closed(&feed(&mut leader, A, broken), A, "REQUEST"));
 }
 
-/// Sends the leader a sync from a client of the learner on `link`. The sync waits for all proposals so far.
+/// Passes a `sync` request to the leader, as if the learner on `link` had forwarded it for a client. The request waits
+/// for all proposals made so far.
 fn ask_sync(leader: &mut Leader, link: LinkId) -> Vec<LeaderAction> {
     leader.sync_request(Some(link), leader.last_proposed());
     actions(leader)
@@ -772,7 +773,8 @@ fn a_sync_is_answered_before_a_later_write_is_committed_and_never_before_an_earl
     leader.propose(NOW, later, Bytes::new(), true);
     leader.durable(later);
     actions(&mut leader);
-    // No ping was answered, but a quorum's ACK of a later proposal also proves that this server still leads.
+    // To answer the sync, this server needs proof that it still leads. No learner has answered a ping, but a quorum's
+    // ACK of a later proposal is also such proof.
     let caused = feed(&mut leader, A, ack(later));
     let to_a = |kind, zxid| sent(A, packet(kind, zxid));
     assert_eq!(
@@ -849,7 +851,8 @@ fn the_link_limit_evicts_the_oldest_silent_link_then_the_oldest_non_member_never
     assert_eq!(actions(&mut leader), []);
     join(&mut leader, C, follower_info(3, 4), zxid(4, 7), &history());
     assert!(leader.has_link(A) && leader.has_link(B) && leader.has_link(C) && !leader.has_link(LinkId(10)));
-    // The links that have sent nothing so far now identify themselves as observers that are in no configuration.
+    // Each link that was silent so far now identifies itself as an observer. None of these observers is in a
+    // configuration.
     for link in 11..10 + LINKS_MAX as u32 - 2 {
         feed(&mut leader, LinkId(link), info(PacketType::OBSERVERINFO, 1000 + i64::from(link), 4));
     }
@@ -980,8 +983,8 @@ fn a_steady_stream_of_old_packets_does_not_renew_the_lease() {
     }
 }
 
-/// A leader that was just confirmed by a quorum answers a lease request at once, because the learner's clients are
-/// waiting.
+/// If a quorum has just confirmed the leader, the leader answers a learner's lease request at once. The learner's
+/// clients are waiting for that answer.
 #[test]
 fn a_learners_lease_request_waits_only_for_the_leaders_lease() {
     let question = || {
@@ -1001,8 +1004,8 @@ fn a_learners_lease_request_waits_only_for_the_leaders_lease() {
     assert_eq!(kinds(&actions(&mut leader), A), [PacketType::PING]);
     leader.packet(woken, A, packet(PacketType::PING, START), &history());
     assert_eq!(actions(&mut leader), std::slice::from_ref(&answer));
-    // The leader's own lease is too old for it to grant a lease to a learner, so it pings first. The learner asks
-    // twice, but one ping serves both requests.
+    // The leader's own lease is too old, so the leader must send a ping before it grants a lease to a learner. The
+    // learner asks twice, but one ping serves both requests.
     let later = woken + Duration::from_millis(600);
     for pings in [vec![PacketType::PING], vec![]] {
         leader.packet(later, A, question(), &history());
@@ -1012,9 +1015,9 @@ fn a_learners_lease_request_waits_only_for_the_leaders_lease() {
     assert_eq!(actions(&mut leader), [answer.clone(), answer]);
 }
 
-/// When a session moves to another server, the leader informs the session's former learner at once with a ping. If the
-/// learner keeps reporting that session, the next ping repeats the notice. If the client returns to that learner first,
-/// the pending notice is dropped.
+/// When a session moves to another server, the leader at once sends a notice, in a ping, to the session's former
+/// learner. If that learner keeps reporting the session, the next ping repeats the notice. If the client returns to
+/// that learner before the next ping, the notice is not repeated.
 #[test]
 fn a_learner_is_notified_of_sessions_that_moved_away() {
     let mut leader = established();
@@ -1073,8 +1076,9 @@ fn the_session_key_is_used_once_every_member_has_connected_and_supports_it() {
     assert_eq!(leader.plan_key(later, KeyUse::Unable, true), Some(KeyPlan::Withdraw), "the leader has keys off");
 }
 
-/// Withdrawing the session password key closes client connections. If an untrusted stranger could trigger a withdrawal,
-/// any peer that reaches the quorum port could disconnect all clients with one packet.
+/// When the leader withdraws the key for session passwords, client connections are closed. So an untrusted stranger
+/// must not be able to trigger a withdrawal. If it could, any peer that reaches the quorum port could disconnect all
+/// clients with one packet.
 #[test]
 fn only_trusted_non_members_make_the_leader_withdraw_the_session_key() {
     for (strangers, plan) in [(Strangers::Joining, None), (Strangers::Accepted, Some(KeyPlan::Withdraw))] {

@@ -15,8 +15,8 @@ use crate::wire::quorum::{
 };
 use crate::zab::follows;
 
-/// The maximum number of unanswered pings. The caller answers pings by calling [`Learner::touches`]. Above this limit,
-/// the oldest pings are dropped.
+/// The maximum number of unanswered pings. Above this limit, the oldest pings are dropped. The caller answers pings by
+/// calling [`Learner::touches`].
 const PINGS_MAX: usize = 4096;
 
 impl Learner {
@@ -148,8 +148,8 @@ impl Learner {
         }
     }
 
-    /// Forwards a client request to the leader. Syncs are answered in order with [`LearnerAction::SyncDone`]. Does
-    /// nothing once the learner has abandoned the leader.
+    /// Forwards a client request to the leader. Each `sync` request is answered with a [`LearnerAction::SyncDone`], in
+    /// request order. Does nothing once the learner has abandoned the leader.
     ///
     /// # Panics
     /// If synchronization is not complete. No clients are served before that.

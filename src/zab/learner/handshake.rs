@@ -9,12 +9,12 @@ use crate::wire::quorum::{LeaderInfo, LearnerInfo, PROTOCOL_VERSION, PacketType,
 use crate::wire::session_key::KeyUse;
 use crate::zab::EPOCH_MAX;
 
-/// An impossible last zxid, which makes every leader send a snapshot. Zero would not work: a leader without any
-/// transactions is at zero itself, and would send a DIFF.
+/// An impossible zxid. A learner reports it as its last zxid to make any leader send a snapshot. Zero would not work: a
+/// leader without any transactions is at zero itself, and would send a DIFF.
 const HIDDEN: Zxid = Zxid(-1);
 
 impl Learner {
-    /// Reports that the connection to the leader is established (and authenticated).
+    /// Call this when the connection to the leader is established (and authenticated).
     pub fn connected(&mut self, now: Instant) {
         if self.phase != LearnerPhase::Dialling {
             return;
@@ -77,8 +77,9 @@ impl Learner {
         Ok(())
     }
 
-    /// Rejects an epoch that is far beyond the last known one. Otherwise any peer at the leader's address could use up
-    /// all epoch numbers. A server that has never accepted an epoch skips the check, because it may join any ensemble.
+    /// Rejects an epoch that is far beyond the last known epoch. Without this check, any peer at the leader's address
+    /// could use up all epoch numbers. A server that has never accepted an epoch skips the check, because it may join
+    /// any ensemble.
     fn check_leap(&self, epoch: Epoch) -> Result<(), Refusal> {
         let known = self.accepted.max(self.options.reported_epoch);
         if self.accepted == Epoch(0) || epoch.is_in_reach_of(known) {
@@ -90,10 +91,10 @@ impl Learner {
         )))
     }
 
-    /// Whether a restore from a snapshot file is incomplete: the operator has restored this server or its leader, but
-    /// not both from the same file. This server must then not follow the leader. If this server was restored, following
-    /// would undo the restore. If the leader was restored, following would overwrite this server's data without the
-    /// operator's consent.
+    /// Whether a restore from a snapshot file is incomplete. That is the case if the operator has restored this server
+    /// or its leader, but has not restored both from the same file. This server must then not follow the leader. If
+    /// this server was restored, following the leader would undo the restore. If the leader was restored, following it
+    /// would overwrite this server's data without the operator's consent.
     pub fn awaits_restore(&self) -> bool {
         let (own, leaders) = (self.options.history, self.leaders_history);
         own != leaders && self.options.is_newly_restored || leaders.is_restored() && own.contradicts(leaders)
@@ -104,17 +105,17 @@ impl Learner {
         if self.last_logged > Zxid::ZERO { self.options.history } else { HistoryId::UNKNOWN }
     }
 
-    /// Whether this server's data may belong to a different history than the leader's, so that zxids cannot be
-    /// compared.
+    /// Whether this server's data and the leader's data may belong to different histories. Zxids from different
+    /// histories cannot be compared.
     ///
     /// Normally it is enough to compare the history ids, but there are two special cases.
     ///
     /// First, records of epoch 0 come from a standalone server. Two standalone servers use the same zxids for different
     /// records, so such data is foreign unless both ids are known and equal.
     ///
-    /// Second, data from Apache or from earlier releases has no id. The leader's id shows whether the leader's history
-    /// began with an empty tree or a restore. In both cases, that history has had an id from its start, so data without
-    /// an id is foreign.
+    /// Second, data from Apache or from earlier releases has no id. If the leader's history began with an empty tree or
+    /// with a restore, it has had an id from its start. Data without an id cannot belong to that history, so it is
+    /// foreign. The leader's id shows how its history began.
     pub fn is_of_another_history(&self) -> bool {
         let is_alone = self.current == Epoch(0) && self.last_logged > Zxid::ZERO;
         let (own, leaders) = (self.told_history(), self.leaders_history);

@@ -19,7 +19,7 @@ use crate::zab::QUESTIONS_MAX;
 
 #[derive(Debug, Default)]
 pub(super) struct Lease {
-    /// When the learner sent the newest lease request that the leader has answered.
+    /// The time at which the learner sent the newest lease request that the leader has answered.
     start: Option<Instant>,
     /// When the unanswered lease requests were sent, oldest first.
     questions: VecDeque<Instant>,
@@ -34,7 +34,8 @@ impl Lease {
 }
 
 impl Learner {
-    /// Until when this learner may answer reads. The time is in the past if the leader must renew the lease first.
+    /// Returns the time until which this learner may answer reads. If that time is in the past, the leader must first
+    /// renew the lease.
     pub fn serves_until(&self) -> Instant {
         self.lease.start.map_or(Instant(0), |start| start + self.options.lease())
     }

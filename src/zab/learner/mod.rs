@@ -70,8 +70,9 @@ pub enum LearnerAction {
     /// The next bytes on the link are a snapshot as of `zxid`. Read it into a separate state, call
     /// [`Learner::snapshot_received`], then continue with packets. Discard an incomplete snapshot (ZOOKEEPER-3642).
     ///
-    /// An Apache leader's snapshot is fuzzy: it has everything up to `zxid`, and perhaps effects of later records.
-    /// Those records are sent too. Apply them as in log replay, where a record may already be applied.
+    /// An Apache leader's snapshot is fuzzy: it has everything up to `zxid`, and perhaps effects of later records. The
+    /// leader also sends those later records. Apply them as in log replay, which tolerates a record whose effects are
+    /// already in the tree.
     ReceiveSnapshot {
         /// The zxid in the SNAP packet.
         zxid: Zxid,
@@ -83,18 +84,20 @@ pub enum LearnerAction {
         zxid: Zxid,
     },
     /// The leader has proposed this configuration (in the format of `Membership::to_text`). It becomes the last seen
-    /// configuration. From now on, a quorum is needed in both the proposed and the active configuration. This action
-    /// precedes the `Append` of the reconfiguration's record. The caller must make the configuration durable no later
-    /// than that record. If the configuration came with NEWLEADER (`is_awaited`), call [`Learner::configuration_saved`]
-    /// once it is durable.
+    /// configuration. From now on, a quorum is needed in both the proposed and the active configuration.
+    ///
+    /// This action precedes the `Append` of the reconfiguration's record. The caller must make the configuration
+    /// durable before or together with that record. If the configuration came with NEWLEADER (`is_awaited`), call
+    /// [`Learner::configuration_saved`] once the configuration is durable.
     ConfigurationSeen {
         /// The proposed configuration, as text.
         text: Bytes,
         /// Whether the learner waits until the configuration is durable.
         is_awaited: bool,
     },
-    /// The given configuration is now active. The learner emits this action after the `Commit` of a reconfiguration's
-    /// record. It also emits it before `Serving`, for the configuration that the leader sent during synchronization.
+    /// The given configuration is now active. The learner emits this action in two cases. For a reconfiguration, the
+    /// action follows the `Commit` of its record. For the configuration that the leader sent during synchronization,
+    /// the action precedes `Serving`.
     ConfigurationActivated {
         /// The configuration.
         text: Bytes,
@@ -209,7 +212,8 @@ pub struct Learner {
     committed_count: usize,
     /// Proposals that are in the log but not yet committed.
     pending: VecDeque<Zxid>,
-    /// Records that were appended to the log and will be acknowledged once they are durable.
+    /// The zxids of the records that are appended to the log but not yet acknowledged. The learner acknowledges each
+    /// record once it is durable.
     unacknowledged: VecDeque<Zxid>,
     /// The configuration of each reconfiguration that is appended to the log but not committed yet.
     proposed_configurations: VecDeque<(Zxid, Bytes)>,
@@ -220,7 +224,8 @@ pub struct Learner {
     leaders_configuration: Option<Bytes>,
     /// Whether the learner is waiting for the configuration from NEWLEADER to be saved.
     awaits_configuration: bool,
-    /// Whether the ACK of UPTODATE is held back until the caller calls [`Learner::history_is_proven`].
+    /// Whether the learner still has to acknowledge UPTODATE. The ACK is held back until [`Learner::history_is_proven`]
+    /// is called.
     owes_proof: bool,
     /// Packets from the leader that cannot be handled until a disk operation completes.
     inbox: VecDeque<QuorumPacket>,
@@ -384,8 +389,9 @@ impl Learner {
     }
 
     /// Whether the caller should read slowly from the leader until the learner's current disk operation completes.
-    /// Records that wait for a COMMIT or for UPTODATE never cause back-pressure, because the learner must keep reading
-    /// to receive those packets.
+    ///
+    /// A backlog of records that wait for a COMMIT or for UPTODATE never causes back-pressure. The learner must keep
+    /// reading to receive the COMMIT or UPTODATE.
     pub const fn is_full(&self) -> bool {
         let is_installing = matches!(self.phase, LearnerPhase::Installing) && self.gives_signs;
         let bytes_max = if is_installing { INSTALLING_BYTES_MAX } else { WAITING_BYTES_MAX / 4 };
@@ -398,7 +404,7 @@ impl Learner {
         self.phase.is_blocked() && self.waiting_bytes > WAITING_BYTES_MAX / 2
     }
 
-    /// Reports that the log is durable up to `through`.
+    /// Tells the learner that the log is durable up to `through`.
     pub fn durable(&mut self, now: Instant, through: Zxid) {
         self.durable = self.durable.max(through);
         match self.phase {
@@ -458,7 +464,7 @@ impl Learner {
         self.epoch
     }
 
-    /// The history id that the leader reported, if any.
+    /// The history id that the leader reported, or `HistoryId::UNKNOWN` if it reported none.
     pub const fn leaders_history(&self) -> HistoryId {
         self.leaders_history
     }
@@ -515,8 +521,8 @@ impl Refusal {
         Self { why, want_snapshot: false }
     }
 
-    /// Creates a refusal for the case that the leader's records do not continue the local history. It requests a
-    /// snapshot.
+    /// Creates the refusal for a gap: the leader's records do not continue the local history. This kind of refusal
+    /// makes the learner ask for a snapshot.
     const fn gap(why: String) -> Self {
         Self { why, want_snapshot: true }
     }

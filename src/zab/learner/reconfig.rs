@@ -1,5 +1,6 @@
-//! How a learner handles proposed configurations and activates them. The configuration in NEWLEADER is handled
-//! elsewhere. In Apache, see `Learner.syncWithLeader`, `Follower.processPacket` and `Observer.processPacket`.
+//! How a learner handles proposed configurations and activates them. The configuration that comes with NEWLEADER is
+//! handled in `sync.rs`. For Apache's equivalent, see `Learner.syncWithLeader`, `Follower.processPacket` and
+//! `Observer.processPacket`.
 
 use bytes::Bytes;
 
@@ -10,8 +11,8 @@ use crate::wire::op::OpCode;
 use crate::wire::txn::{Txn, TxnHeader, TxnRecord};
 
 impl Learner {
-    /// Records which leader a reconfiguration designates. That leader's id is the first field in the data of
-    /// COMMITANDACTIVATE and INFORMANDACTIVATE.
+    /// Remembers which server a reconfiguration designates as the leader. That server's id is the first field in the
+    /// data of COMMITANDACTIVATE and INFORMANDACTIVATE.
     pub(super) fn will_activate(&mut self, zxid: Zxid, data: Option<&Bytes>) -> Result<(), Refusal> {
         let leader = data.and_then(|data| Reader::new(data).i64().ok()).map(ServerId);
         let leader =
@@ -31,9 +32,10 @@ impl Learner {
         }
     }
 
-    /// Activates a committed record's configuration if the leader sent COMMITANDACTIVATE or INFORMANDACTIVATE for it. A
-    /// reconfiguration with a plain COMMIT is an old one that is replayed during synchronization. It needs no
-    /// activation, because NEWLEADER carries the current configuration.
+    /// Activates a committed record's configuration if the leader sent COMMITANDACTIVATE or INFORMANDACTIVATE for the
+    /// record. If a reconfiguration gets only a plain COMMIT, it is an old one that the leader replays during
+    /// synchronization. An old reconfiguration needs no activation, because NEWLEADER carries the current
+    /// configuration.
     pub(super) fn activate_committed(&mut self, zxid: Zxid) {
         let text = self.proposed_configurations.pop_front_if(|(proposed, _)| *proposed <= zxid);
         while self.activations.pop_front_if(|(activated, _)| *activated < zxid).is_some() {}

@@ -4,9 +4,10 @@
 //! waits until the log is durable, saves currentEpoch, and then sends the ACK. Uncommitted proposals wait for their
 //! commit or for UPTODATE.
 //!
-//! Under load, all writes made during a snapshot's transfer and installation can arrive between NEWLEADER and UPTODATE.
-//! The learner logs each of them as soon as it is committed, and delays only the ACKs. Buffering the records until
-//! UPTODATE would take unbounded memory, so a server that needs a snapshot could never rejoin under load.
+//! Clients keep writing while a snapshot is transferred and installed. All of those writes can reach the learner
+//! between NEWLEADER and UPTODATE. The learner logs each write as soon as it is committed, and delays only the ACKs.
+//! Buffering the writes until UPTODATE would take unbounded memory, so a server that needs a snapshot could never
+//! rejoin under load.
 
 use bytes::Bytes;
 
@@ -46,8 +47,9 @@ impl Learner {
                 );
                 Err(Refusal::gap(why))
             }
-            // Reject this TRUNC and request a snapshot instead. The learner can compare a snapshot with its own data to
-            // see what would be lost. It also keeps its old files when it installs one.
+            // The leader may have lost its data, so reject this TRUNC and request a snapshot, which is safer. The
+            // learner can compare a snapshot with its own data to see what would be lost. The learner also keeps its
+            // old files when it installs a snapshot.
             PacketType::TRUNC if self.is_suspect_rollback(zxid) => {
                 Err(Refusal::gap(format!("received TRUNC to {zxid} from a leader that may have lost its data")))
             }
@@ -78,7 +80,8 @@ impl Learner {
         self.act(LearnerAction::Commit(zxid));
     }
 
-    /// Reports that the log is durably truncated. `last` is its last record, or its base if it is empty.
+    /// Call this once the truncation of the log is durable. `last` is the zxid of the log's last record. If the log is
+    /// empty, `last` is the zxid after which the log starts.
     ///
     /// If the log does not end at the requested zxid, the learner gives up and asks for a snapshot when it reconnects
     /// (ZOOKEEPER-1154, ZOOKEEPER-3701). There is one exception: the log may end earlier if the requested zxid is the
@@ -104,7 +107,7 @@ impl Learner {
         }
     }
 
-    /// Reports that the snapshot is durably installed.
+    /// Tells the learner that the snapshot is durably installed.
     pub fn snapshot_installed(&mut self, now: Instant, zxid: Zxid) {
         if self.phase == LearnerPhase::Installing && zxid == self.base {
             (self.appended, self.durable) = (zxid, zxid);
@@ -157,10 +160,11 @@ impl Learner {
             _ => Ok(()),
         }
     }
-    /// Rejects a configuration whose version is implausibly high. A configuration's version is a zxid and never
-    /// decreases, so no later leader could replace such a configuration.
+    /// Rejects a configuration whose version is implausibly high. A configuration's version is a zxid, and a new
+    /// configuration must not have a lower version than the old one. So no later leader could replace a configuration
+    /// with such a high version.
     ///
-    /// A version is accepted if its epoch is only slightly above the leader's epoch. Such a version occurs if the
+    /// A version is still accepted if its epoch exceeds the leader's epoch only slightly. Such a version occurs if the
     /// leader's data was restored to an earlier state, but its configuration files were not.
     fn check_version(&self, text: &[u8]) -> Result<(), Refusal> {
         let version = Zxid(version_of(text).unwrap_or(0));
@@ -174,9 +178,9 @@ impl Learner {
     }
 
     /// Whether NEWLEADER's configuration was proposed in this term and is still uncommitted. An Apache leader sends
-    /// such a configuration to joining learners. Only COMMITANDACTIVATE may activate it. If the learner activated it at
-    /// UPTODATE, the learner would vote under a configuration that no quorum of the previous one has accepted (seed
-    /// 1319 of the simulator).
+    /// such a configuration to joining learners. The learner must activate it only at COMMITANDACTIVATE, not at
+    /// UPTODATE. Otherwise the learner would vote under the new configuration before a quorum of the old configuration
+    /// has accepted it (seed 1319 of the simulator).
     ///
     /// The result is false for a configuration whose version is from any other epoch, because the leader activates such
     /// a configuration when its term starts. Usually that epoch is an earlier one, in which a previous leader proposed
@@ -252,8 +256,8 @@ impl Learner {
     fn log_committed(&mut self) {
         let is_behind_new_leader = self.phase == LearnerPhase::AwaitUpToDate;
         while let Some((_, record)) = self.unlogged.front().filter(|_| self.committed_count > 0) {
-            // A reconfiguration must wait for UPTODATE. That packet activates the older configuration from NEWLEADER,
-            // which must come first.
+            // A reconfiguration must wait until UPTODATE arrives. UPTODATE activates the configuration that came with
+            // NEWLEADER. That configuration is older, so it must be activated first.
             if is_behind_new_leader && configuration_of(record).is_some() {
                 return;
             }
@@ -296,8 +300,8 @@ impl Learner {
 
     /// Handles UPTODATE: acknowledges the packet, logs the waiting proposals, and acknowledges those that are durable.
     ///
-    /// If this server may have lost acknowledged writes, the ACK of UPTODATE is delayed. It is sent once the caller has
-    /// recorded that the history is complete again.
+    /// If this server may have lost acknowledged writes, it delays the ACK of UPTODATE. It sends that ACK only after
+    /// the caller has recorded that this server's history is complete again.
     fn up_to_date(&mut self) {
         self.owes_proof = true;
         if self.options.is_counted {

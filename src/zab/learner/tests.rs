@@ -465,8 +465,8 @@ fn progress_pings_are_sent_during_installation_if_the_leader_supports_them() {
             assert_eq!(signs.len(), usize::from(accepts));
             assert!(signs.iter().all(|action| *action == sign(INSTALLING)), "{signs:?}");
         }
-        // The learner applies back-pressure this early only if the leader is not Apache's. An Apache leader would have
-        // to keep the unsent records in memory.
+        // The learner applies back-pressure at this lower limit only if the leader is not an Apache server.
+        // Back-pressure would force an Apache leader to keep the unsent records in memory.
         let data = long_record(zxid(4, 21), INSTALLING_BYTES_MAX);
         learner.packet(NOW, QuorumPacket::with_data(PacketType::PROPOSAL, zxid(4, 21), data));
         assert_eq!(learner.is_full(), accepts);
@@ -539,7 +539,8 @@ fn ack_epoch_reports_the_last_records_epoch_if_current_epoch_is_older() {
 #[test]
 fn an_observer_logs_informs_and_acknowledges_no_proposal() {
     let mut learner = in_diff(true);
-    // An older leader may also send uncommitted proposals. The observer logs only the records that come in an INFORM.
+    // A leader that runs an older release may also send uncommitted proposals to an observer. The observer logs only
+    // the records that come in an INFORM.
     let caused = feed(
         &mut learner,
         [proposal(zxid(5, 1)), proposal(zxid(5, 2)), with_record(PacketType::INFORM, zxid(5, 1)), new_leader()],
@@ -626,8 +627,8 @@ fn packets_in_the_wrong_phase_are_refused() {
     assert!(is_abandoned(&feed(&mut learner, [up_to_date()]), "unexpected packet UPTODATE"));
     let mut learner = registered(false);
     assert!(is_abandoned(&feed(&mut learner, [proposal(zxid(4, 8))]), "instead of DIFF, TRUNC or SNAP"));
-    // While the learner waits for its disk, it queues incoming packets. SNAP is rejected instead, because the snapshot
-    // bytes that follow it are not packets.
+    // While the learner waits for its disk, it queues incoming packets. But it rejects SNAP, because the snapshot bytes
+    // that follow SNAP are not packets.
     let mut learner = in_diff(false);
     feed(&mut learner, [proposal(zxid(4, 8)), commit(zxid(4, 8)), new_leader()]);
     assert!(is_abandoned(&feed(&mut learner, [packet(PacketType::SNAP, START)]), "unexpected packet SNAP"));

@@ -1,10 +1,15 @@
-//! Several servers with their leaders and learners, wired by a seeded scheduler. Only unit tests use it.
+//! A simulated ensemble whose servers run leaders and learners. A seeded scheduler decides the order of events. Only
+//! unit tests use this module.
 //!
-//! A simulated server consists of a log, epoch files and a disk that executes queued operations in order. The applied
-//! part of the log stands in for its tree. A crash keeps the completed operations and a random part of the queue, and
-//! loses everything else. Each link is FIFO, but there is no order between links. A cut link loses its messages, and
-//! its two ends notice the cut at different times. There is no real election: the scheduler picks the leader. It
-//! sometimes picks a wrong one, because safety must not depend on elections. Time advances in random steps.
+//! A simulated server consists of a log, epoch files and a disk that executes queued operations in order. It has no
+//! tree: the applied part of the log represents the tree. After a crash, only the completed operations and a random
+//! part of the queue remain.
+//!
+//! Each link is FIFO, but there is no order between links. When a link is cut, its messages are lost, and its two ends
+//! notice the cut at different times.
+//!
+//! There is no real election: the scheduler picks the leader. It sometimes picks the wrong server, because safety must
+//! not depend on elections. Time advances in random steps.
 //!
 //! `canonical` lists all committed transactions in order. It only grows, and the `checkers` compare all logs with it.
 
@@ -338,7 +343,8 @@ impl Cluster {
         let now = self.now;
         let is_end = matches!(message, Message::Closed);
         if is_end && let Some(wire) = self.wires.get_mut(&id) {
-            // The receiver closes its end too, so its messages in flight are lost, except for the close notification.
+            // The receiver closes its end too. The messages that it has sent and that are still in flight are lost,
+            // except for the close notification.
             let back = if to_leader { &mut wire.to_learner } else { &mut wire.to_leader };
             back.retain(|message| matches!(message, Message::Closed));
         }
@@ -569,7 +575,8 @@ impl Cluster {
         (disk.current.max(disk.last().epoch()), disk.last(), id)
     }
 
-    /// Some looking servers agree on a leader: usually the best of them, sometimes a random one.
+    /// Makes a random subset of the looking servers agree on a leader. The leader is usually the best voter in that
+    /// subset, and sometimes a random one.
     fn elect(&mut self) {
         let looking: Vec<_> =
             self.ids().into_iter().filter(|id| matches!(self.nodes[id].role, Role::Looking)).collect();
@@ -601,7 +608,8 @@ impl Cluster {
             [leader] => {
                 let Role::Leading(machine, _) = &self.nodes[&leader].role else { unreachable!() };
                 let epoch = machine.epoch();
-                // A server that has accepted a later epoch cannot follow until there is a new leader, as in Apache.
+                // As in Apache, a server cannot follow this leader if it has accepted a later epoch than the leader's.
+                // Such a server needs a new leader.
                 let stuck = machine.phase() == LeaderPhase::Established
                     && looking.iter().any(|id| self.nodes[id].disk.accepted > epoch);
                 if stuck {

@@ -83,7 +83,8 @@ struct World {
     connections: [Connection; CONNECTIONS],
     owners: u64,
     clock_ms: u64,
-    /// Uses a different hash seed, because no logged record may depend on the seed.
+    /// A second tree that applies the logged records. It uses a different hash seed than the pipeline's tree, because
+    /// no logged record may depend on the seed.
     replica: Tree,
     replica_sessions: BTreeMap<SessionId, i32>,
     last: Zxid,
@@ -252,7 +253,8 @@ impl World {
                     assert!(check_password(session, password), "a session was resumed with a wrong password");
                     let previous =
                         (0..CONNECTIONS).find(|&at| previous_owner == Some(Owner(self.connections[at].owner)));
-                    // Sometimes keep the old connection open, so that its requests find the session moved.
+                    // Close the old connection only some of the time. If it stays open, its later requests test the
+                    // case that the session has moved.
                     if let Some(previous) = previous
                         && self.clock_ms.is_multiple_of(2)
                     {
@@ -420,7 +422,7 @@ impl World {
         }
     }
 
-    /// Checks all frames of the output. The last frame is the response itself.
+    /// Checks all frames in `out`. The last frame is the response, and any earlier frames must be watch events.
     fn check_reply(&mut self, mut out: &[u8], xid: Xid, op: OpCode) -> ReplyHeader {
         loop {
             let (frame, rest) = split_frame(out);

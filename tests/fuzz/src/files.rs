@@ -6,9 +6,9 @@
 //! block:  u16 (bit 15: the file ends here, no zeros follow; bits 0-12: bytes that follow, 4096 at most) | bytes
 //! ```
 //!
-//! To decode an input, its blocks are split into files. A new file starts at each block that begins with a segment
-//! header, a durable marker or a snapshot's header frame. The file's name is derived from the content of that header,
-//! as a careless operator might derive it.
+//! Decoding splits the blocks of an input into files. A new file starts at each block that begins with a segment
+//! header, a durable marker or a snapshot's header frame. The input stores no file names, so each name is derived from
+//! the file's first block.
 
 use std::collections::BTreeMap;
 
@@ -24,9 +24,10 @@ use zoo_server::storage::snapshot::snapshot_name;
 
 /// Recompute the checksums of headers.
 pub const MEND_HEADERS: u8 = 1;
-/// Also recompute the checksums of records and sectors, and derived offsets and lengths.
+/// Like `MEND_HEADERS`, but also recompute the checksums of records and sectors. Derived offsets and lengths are
+/// recomputed too.
 pub const MEND_ALL: u8 = 2;
-/// The rest of the input is used verbatim.
+/// Use the bytes after the flags as they are, without decoding them as blocks.
 pub const RAW: u8 = 4;
 
 const ENDS: u16 = 1 << 15;
@@ -92,7 +93,8 @@ fn expand(mut rest: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Splits the bytes at each block that begins a file, and names the files.
+/// Splits `bytes` into files, and returns each file with its name. A new file starts at each block that looks like a
+/// file header.
 fn split(bytes: Vec<u8>) -> Vec<(String, Vec<u8>)> {
     let mut files: Vec<(String, Vec<u8>)> = Vec::new();
     for block in bytes.chunks(BLOCK_LEN) {

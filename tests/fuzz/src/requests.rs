@@ -1,4 +1,4 @@
-//! Scripts of valid requests, which are the seeds for fuzzing clients.
+//! Builds scripts of valid client requests. The fuzzer uses these scripts as seeds.
 
 use zoo_server::ids::{ServerId, SessionId, Zxid};
 use zoo_server::session::{first_id, password};

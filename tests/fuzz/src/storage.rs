@@ -20,8 +20,8 @@ use zoo_server::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
 
 use crate::files::{MEND_ALL, MEND_HEADERS, folder, input};
 
-/// Scans each segment as the operator's tools do, and the folder as recovery does. Returns a number that depends on the
-/// results, so that nothing is optimized away.
+/// Scans each segment as the operator's tools do. Then scans the folder as recovery does. Returns a number that depends
+/// on the results, so that nothing is optimized away.
 pub fn log(bytes: &[u8]) -> u64 {
     let files = folder(bytes);
     let mut seen = 0_u64;
@@ -93,7 +93,8 @@ pub fn snapshot(bytes: &[u8]) -> u64 {
     seen
 }
 
-/// Folders as the storage writes them: two segments, the marker, and a snapshot.
+/// Returns the names and contents of the files that the storage writes in a short run: two segments, the marker and a
+/// snapshot.
 fn written() -> Vec<(String, Vec<u8>)> {
     let disk = SimDisk::new(1);
     let mut options = DurableTreeOptions::new(9);
@@ -148,14 +149,15 @@ fn rich_snapshot() -> Vec<u8> {
     bytes
 }
 
-/// Encodes the files once for each way of repairing checksums.
+/// Adds three seeds that contain `files`. The seeds differ in which checksums are recomputed: none, only those of
+/// headers, or all.
 fn with_flags(name: &str, files: &[&Vec<u8>], seeds: &mut Vec<(String, Vec<u8>)>) {
     for flags in [0, MEND_HEADERS, MEND_ALL] {
         seeds.push((format!("{name}.{flags}"), input(flags, files.iter().copied())));
     }
 }
 
-/// The seeds of the log target.
+/// Returns the seed inputs for the fuzz target that reads log files.
 pub fn log_seeds() -> Vec<(String, Vec<u8>)> {
     let files = written();
     let mut seeds = Vec::new();

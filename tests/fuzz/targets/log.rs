@@ -1,4 +1,5 @@
-//! Fuzzes the log scanner with arbitrary segments. The input is a folder of [`zoo_fuzz::files`].
+//! Fuzzes the log scanner with arbitrary segments. Each input encodes a data directory, in the format that
+//! [`zoo_fuzz::files`] describes.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,5 @@
-//! Fuzzes the snapshot reader, including building the tree. The input is a folder of [`zoo_fuzz::files`].
+//! Fuzzes the snapshot reader, including the code that builds the tree. The input is a storage folder, encoded as
+//! [`zoo_fuzz::files`] describes.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,4 @@
-//! Records received from the leader that the learner has not yet handed to its log.
+//! The learner's backlog: the records that it has received from the leader but not yet passed to its log.
 
 use std::collections::VecDeque;
 
@@ -8,9 +8,10 @@ use crate::storage::log::{Batch, BatchBuilder};
 use crate::zab::WAITING_BYTES_MAX;
 
 /// The maximum size in bytes of the records that wait for log space. Above this limit, the learner disconnects from the
-/// leader. The learner cannot rely on the leader to notice the lag, because observers send no ACKs. The limit is larger
-/// than the leader's in-memory history (64 MiB, `zab::history`), which a joining learner may receive all at once. A
-/// learner with a slow disk can therefore still join.
+/// leader. It cannot rely on the leader to notice the lag, because observers send no ACKs.
+///
+/// A joining learner may receive the leader's whole in-memory history at once (64 MiB, `zab::history`). The limit is
+/// larger than that history, so that a learner with a slow disk can still join.
 const HELD_BYTES_MAX: u64 = 128 << 20;
 
 /// The backlog limit while the learner is catching up. It is higher than `HELD_BYTES_MAX`, because all records received
@@ -18,8 +19,9 @@ const HELD_BYTES_MAX: u64 = 128 << 20;
 /// `HELD_BYTES_MAX` once it serves clients and has emptied its backlog for the first time.
 const HELD_AT_FIRST_BYTES_MAX: u64 = HELD_BYTES_MAX + WAITING_BYTES_MAX as u64;
 
-/// A learner that is still catching up reads slowly while its backlog exceeds this many bytes. The reason is that
-/// writes made during a snapshot transfer arrive right after the snapshot, possibly faster than the disk can log them.
+/// While a learner is still catching up, it slows its reads from the leader if its backlog exceeds this many bytes. The
+/// writes that were made during a snapshot transfer arrive right after the snapshot, possibly faster than the disk can
+/// log them.
 pub(crate) const HELD_SLOW_BYTES: u64 = HELD_BYTES_MAX / 4;
 
 /// Collects records into batches, and holds the batches until the log has space.
@@ -38,8 +40,8 @@ impl Backlog {
     pub(super) fn push(&mut self, zxid: Zxid, record: &[u8]) {
         self.open.push(zxid, record);
         self.open_records += 1;
-        // Limit the batch size, or the batch might never fit into the log. A very large number of records can arrive in
-        // one turn, but the log never has space for more than two segment files.
+        // Limit the batch size, or the batch might never fit into the log. One turn can deliver a very large number of
+        // records, but the log never offers more than two segment files of space at a time.
         if self.open.cost() >= BATCH_COST_MAX {
             self.hold_open();
         }
@@ -47,14 +49,15 @@ impl Backlog {
 
     fn hold_open(&mut self) {
         let records = std::mem::take(&mut self.open_records);
-        // Skip an empty batch. This runs in every turn, and replacing the builder would allocate a new buffer.
+        // If `open` has no records, do not replace it. This function runs in every turn, and each new builder would
+        // allocate a buffer.
         if records > 0 {
             self.held.extend(std::mem::take(&mut self.open).finish().map(|batch| (batch, records)));
         }
     }
 
-    /// Hands the records received in this event loop turn to the log, as many as the log has space for. Returns false
-    /// if the backlog exceeds its limit.
+    /// Passes the records from this event loop turn to the log. Records that do not fit into the log stay in the
+    /// backlog. Returns false if the backlog exceeds its limit.
     #[must_use]
     pub(super) fn flush(&mut self, core: &mut Core, is_serving: bool) -> bool {
         // While older batches wait, keep filling the open batch. Batches should be large, because the log's queue holds

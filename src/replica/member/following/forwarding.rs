@@ -98,8 +98,8 @@ impl Forwarding {
         self.waiting.push_own_sync();
     }
 
-    /// Answers the oldest `sync`, once all earlier proposals have been applied. Returns true if that `sync` came from
-    /// `send_own_sync` and not from a client.
+    /// Answers the oldest `sync`. Call this after all earlier proposals have been applied. Returns true if that `sync`
+    /// came from `send_own_sync` and not from a client.
     pub(super) fn answer_sync(&mut self, core: &mut Core) -> bool {
         match self.waiting.sync_done(core.pipeline().zxid()) {
             Some(SessionId::NONE) => return true,
@@ -109,13 +109,14 @@ impl Forwarding {
         false
     }
 
-    /// Call this before a committed record is applied. If the record is a local client's write, that client may have
-    /// sent reads before the write, and those reads must not see it. In that case this function ends the current
-    /// segment of the open batch, so that the reads are served from a tree version without the write.
+    /// Call this before a committed record is applied. If the record is a local client's write, the client's earlier
+    /// reads must not see that write. Where necessary, this function therefore ends the current segment of the open
+    /// batch. The reads are then served from a tree version without the write.
     pub(super) fn prepare_segment(&self, core: &mut Core, record: &[u8]) {
         let Ok(header) = TxnHeader::decode(&mut Reader::new(record)) else { return };
-        // A `closeSession` that needs several transactions begins with a marker record that has the `createSession`
-        // opcode. Treat that record as the start of the client's `closeSession`.
+        // A `closeSession` may need several transactions. The first of them is only a marker, and it reuses the
+        // `createSession` opcode. So if the session waits for a `closeSession`, treat a `createSession` record as the
+        // start of that request.
         let asks_for_end = || self.waiting.end_of(header.session).filter(|_| header.op == OpCode::CREATE_SESSION);
         if let Some(waiting) = self.waiting.front(header.session, header.cxid).or_else(asks_for_end) {
             waiting.begin_write(core);
@@ -172,8 +173,8 @@ impl Forwarding {
         match core.pipeline_mut().reopen_as_learner(now, session, &password, connect.timeout_ms, connection.owner()) {
             LearnerReopened::Here(reopened) => clients::reply_reopened(core, connection, session, reopened),
             LearnerReopened::AskLeader { timeout_ms } => {
-                // Stop forwarding requests from the old connection. In the meantime, the client may have sent newer
-                // requests through another server.
+                // Stop forwarding requests from the old connection. After leaving that connection, the client may have
+                // sent newer requests through another server.
                 self.waiting.moved(session, connection);
                 let returning = Returning { connection, timeout_ms, is_checked: true };
                 self.revalidating.entry(session).or_default().push_back(returning);
@@ -187,7 +188,7 @@ impl Forwarding {
         }
     }
 
-    /// Removes the oldest client that waits for revalidation of this session.
+    /// Removes and returns the client that has waited longest for the leader to revalidate this session.
     fn take_returning(&mut self, session: SessionId) -> Option<Returning> {
         let line = self.revalidating.get_mut(&session)?;
         let oldest = line.pop_front();

@@ -9,29 +9,32 @@ use crate::replica::member::context::{Context, Step, StepDown};
 use crate::replica::member::reconfiguring::{answer_or_leave, parse};
 use crate::zab::{Learner, LearnerPhase};
 
-/// Delays two things until a new configuration is saved: the response to the client that requested it, and this
-/// server's step down, if the new configuration requires one.
+/// Delays two actions until a new configuration is saved. One is responding to the client that requested the
+/// reconfiguration. The other is stepping down, if the new configuration requires this server to do so.
 #[derive(Default)]
 pub(super) struct Reconfiguration {
     /// The session that requested the last committed reconfiguration, if its client is connected to this server.
     requested_by: Option<SessionId>,
     /// Whether the open batch holds the response to a `reconfig` request. `requested_by` names the requesting session.
     is_answer_open: bool,
-    /// The number of reconfigurations by local clients for which the leader has not yet confirmed that a quorum has
-    /// saved them. A second one can commit before the first is confirmed (seed 195039 of the simulator).
+    /// The number of reconfigurations that this server's clients requested and that still await the leader's
+    /// confirmation. The leader confirms a reconfiguration once a quorum has saved it. The number can exceed 1, because
+    /// a second reconfiguration can commit before the first is confirmed (seed 195039 of the simulator).
     unconfirmed: u32,
     leaves: Option<StepDown>,
 }
 
 impl Reconfiguration {
-    /// Records that a local client's reconfiguration is committed, and that the response to it is in the open batch.
+    /// Call this when a reconfiguration that a local client requested is committed, and the response is in the open
+    /// batch.
     pub(super) const fn note_answer(&mut self, session: SessionId) {
         self.requested_by = Some(session);
         self.is_answer_open = true;
     }
 
-    /// Call this when the open batch is closed. Returns whether the batch must be held back, because it contains the
-    /// response to a `reconfig` request whose configuration is not yet saved.
+    /// Call this when closing the open batch. Returns whether the batch must be held back. That is the case if it
+    /// contains the response to a `reconfig` request, and this server still waits for the new configuration to be
+    /// saved.
     pub(super) fn take_open_answer(&mut self, configurations: &Configurations) -> bool {
         std::mem::take(&mut self.is_answer_open) && (configurations.is_saving() || self.unconfirmed > 0)
     }
@@ -51,8 +54,9 @@ impl Reconfiguration {
         session
     }
 
-    /// Call this when the leader has answered the oldest of this server's own `sync` requests. The answer confirms that
-    /// a quorum has saved the configuration for which that request was sent.
+    /// Call this when the leader answers one of the `sync` requests that this server sends after `begin_quorum_wait`.
+    /// The answer belongs to the oldest such request. It confirms that a quorum has saved the corresponding
+    /// configuration.
     pub(super) fn end_quorum_wait(&mut self, cx: &mut Context<'_>) -> Step {
         self.unconfirmed -= 1;
         self.finish_if_saved(cx)
@@ -69,8 +73,8 @@ impl Reconfiguration {
         self.leaves.is_some()
     }
 
-    /// Does nothing until both this server and a quorum have saved the new configuration. After that, it either answers
-    /// the client that requested the reconfiguration, or performs the scheduled step-down.
+    /// Does nothing until both this server and a quorum have saved the new configuration. Then either answers the
+    /// client that requested the reconfiguration, or performs the scheduled step-down.
     pub(super) fn finish_if_saved(&mut self, cx: &mut Context<'_>) -> Step {
         if cx.configurations.is_saving() || self.unconfirmed > 0 {
             return Ok(());
@@ -98,7 +102,8 @@ pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u
         // Skip `can_keep` for configurations received before NEWLEADER, because they may be outdated.
         let is_current = is_awaited || zab.phase() >= LearnerPhase::AwaitUpToDate;
         if is_current && !can_keep(cx.configurations.active(), text) {
-            // Stop following. An acknowledgment would promise that this server uses the new configuration.
+            // Stop following the leader. If this server acknowledged the new configuration, it would promise to use it.
+            // With `reconfigEnabled` off, it cannot keep that promise.
             cx.abstain();
             return Err(StepDown::because(
                 "the ensemble was reconfigured, and reconfigEnabled is false on this server",
@@ -112,11 +117,13 @@ pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u
     Ok(())
 }
 
-/// Whether this server, which has `reconfigEnabled` off, can safely follow the leader while keeping its own
-/// configuration. Such a server never saves another configuration (ZOOKEEPER-3829), so the operator must keep all
-/// configuration files equal. If it followed a reconfigured ensemble, it would acknowledge the new configuration but
-/// forget it on restart. Several such servers could then form a quorum of the old configuration and elect a second
-/// leader. So this server refuses to follow a reconfigured ensemble, unlike an Apache server.
+/// Whether this server can safely follow the leader while keeping its own configuration. Used only if `reconfigEnabled`
+/// is off.
+///
+/// With that setting off, a server never saves another configuration (ZOOKEEPER-3829), so the operator must keep all
+/// configuration files equal. If the server followed a reconfigured ensemble, it would acknowledge the new
+/// configuration but forget it on restart. Several such servers could then form a quorum of the old configuration and
+/// elect a second leader. So this server refuses to follow a reconfigured ensemble, unlike an Apache server.
 fn can_keep(own: &Membership, leaders_text: &[u8]) -> bool {
     let theirs = parse(leaders_text);
     if theirs.as_ref().is_some_and(|theirs| theirs.same_members(own)) {

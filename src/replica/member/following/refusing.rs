@@ -2,8 +2,10 @@
 //!
 //! If several members lost their disks, they may have elected a leader without data. Plain ZAB would then delete the
 //! data of the next member that joins. To detect this, each history has an id ([`HistoryId`]), which members save with
-//! the data. If the leader's id differs from the member's, or the member was standalone until now, the member rejects
-//! DIFF and TRUNC. It accepts only a whole snapshot ([`crate::zab::Learner`]), and checks before installing it whether
+//! the data.
+//!
+//! A member rejects DIFF and TRUNC if the leader's id differs from its own, or if it was standalone until now. It then
+//! accepts only a whole snapshot ([`crate::zab::Learner`]). Before it installs the snapshot, the member checks whether
 //! the snapshot contains the member's own data ([`View::loss_by`](crate::tree::View::loss_by)).
 //!
 //! Two unrelated histories can also meet in an election, when all servers start together. The election then picks one
@@ -24,8 +26,8 @@ use crate::tree::{Loss, Tree};
 use crate::zab::Learner;
 
 /// Returns the leader's history id if this member should save it now. A member without data saves the id at once. A
-/// member with data waits until it saves the leader's epoch as its current epoch (`current` is `Some`). Only then has
-/// it taken over the leader's data.
+/// member with data saves the id only when it also saves the leader's epoch as its current epoch (`current` is `Some`).
+/// Before that point, the member has not yet adopted the leader's data.
 pub(super) fn history_to_save(zab: &Learner, cx: &Context<'_>, current: Option<Epoch>) -> Option<HistoryId> {
     let leaders = zab.leaders_history();
     let is_taken_over = current.is_some() || cx.core.log_end() == Zxid::ZERO;
@@ -41,8 +43,8 @@ pub(super) fn save_leaders_history(zab: &Learner, cx: &mut Context<'_>) {
     }
 }
 
-/// Returns the local data that would be lost if the leader's snapshot `state` replaced the tree. Returns `None` unless
-/// the leader is suspected of having a different history.
+/// Returns the local data that would be lost if the leader's snapshot `state` replaced the tree. The check runs only if
+/// the leader is suspected of having a different history. Without that suspicion, the result is `None`.
 pub(super) fn loss_by(zab: &Learner, cx: &Context<'_>, state: &Tree) -> Option<Loss> {
     let is_suspect = zab.is_of_another_history() || zab.is_suspect_rollback(state.view().zxid());
     is_suspect.then(|| cx.core.pipeline().view().loss_by(state.view()))?
@@ -52,7 +54,8 @@ pub(super) fn loss_by(zab: &Learner, cx: &Context<'_>, state: &Tree) -> Option<L
 pub(super) fn must_not_lose(zab: &Learner, cx: &Context<'_>, loss: &Loss) -> bool {
     let log_end = cx.core.log_end();
     let was_standalone = log_end > Zxid::ZERO && log_end.epoch().0 == 0;
-    // Data without a history id may belong to the leader's history, if all of it was created after that history began.
+    // If the local data has no history id, it may belong to the leader's history. That is possible only if all the data
+    // in `loss` was created after the leader's history began.
     let may_be_leaders =
         cx.disk.epochs().history == HistoryId::UNKNOWN && zab.leaders_history().began_by(loss.oldest.0.cast_unsigned());
     // Different history ids alone are no reason to refuse. After an Apache server has been leader, two members can have
@@ -63,12 +66,12 @@ pub(super) fn must_not_lose(zab: &Learner, cx: &Context<'_>, loss: &Loss) -> boo
             && (zab.has_younger_leader() || !cx.handover.has_voted_for(zab.leader()))
 }
 
-/// Returns the local data that would be lost by following a leader with a different history and an earlier epoch. The
-/// handshake with such a leader fails before the leader can send a snapshot. The leader's tree is therefore unknown,
-/// and an empty tree stands in for it in the comparison.
+/// Returns the local data that this server would lose by following a leader with a different history and an earlier
+/// epoch. The handshake with such a leader fails before the leader can send a snapshot. The leader's tree is therefore
+/// unknown, so this function compares the local tree with an empty one.
 pub(super) fn loss_to_younger(zab: &Learner, cx: &Context<'_>) -> Option<Loss> {
-    // Report no loss while a restore from a snapshot file is incomplete. During a restore, this member must keep voting
-    // and retry soon. A loss would instead make it refuse the leader and leave the ensemble.
+    // Report no loss while a restore from a snapshot file is incomplete, because this member must then keep voting and
+    // retry soon. If a loss were reported, the member would refuse the leader and leave the ensemble.
     let is_younger = zab.epoch() == Epoch(0)
         && !zab.awaits_restore()
         && zab.leaders_history().contradicts(cx.disk.epochs().history)
@@ -77,8 +80,8 @@ pub(super) fn loss_to_younger(zab: &Learner, cx: &Context<'_>) -> Option<Loss> {
     cx.core.pipeline().view().loss_by(empty.view())
 }
 
-/// Refuses to follow the leader, which keeps the local data intact. Logs instructions for the operator, and leaves the
-/// ensemble.
+/// Refuses to follow the leader, so that the local data stays intact. Logs instructions for the operator, and leaves
+/// the ensemble.
 pub(super) fn refuse(zab: &Learner, cx: &mut Context<'_>, loss: &Loss) -> StepDown {
     cx.refusal.refuse(cx.now());
     tracing::error!(

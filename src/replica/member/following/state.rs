@@ -32,13 +32,14 @@ use crate::zab::{self, Learner, LearnerAction};
 /// arrive, so the learner sees pings and notices a closed connection.
 pub(crate) const SLOW_READ_PAUSE: Duration = Duration::from_millis(50);
 
-/// Pause between reads from the leader while a disk operation blocks synchronization. The operation may take minutes,
-/// and all data from the leader stays in memory until it completes, so the learner reads slowly. The leader expects no
-/// response during the operation.
+/// The pause between two reads from the leader while synchronization waits for a disk operation. The operation may take
+/// minutes, and all data received from the leader stays in memory until the operation completes. The learner therefore
+/// reads slowly. The leader expects no response during the operation.
 pub(crate) const STEP_READ_PAUSE: Duration = Duration::from_millis(500);
 
-/// A pause between reads from the leader that almost stops the reading. It applies when the data buffered during a disk
-/// operation reaches half of its memory limit. The pause ends early when the disk operation completes.
+/// The longest pause between reads from the leader. With this pause, the learner almost stops reading. It applies when
+/// the data buffered during a disk operation reaches half of the buffer's limit. The pause ends early when the disk
+/// operation completes.
 pub(crate) const LONG_READ_PAUSE: Duration = Duration::from_secs(60);
 
 /// The state of a follower or observer.
@@ -100,8 +101,8 @@ impl Following {
         let Phase::Synchronizing { by } = std::mem::replace(&mut self.phase, Phase::Serving { proves_at }) else {
             panic!("a learner starts serving once");
         };
-        // Resume the digest checks, which a fuzzy snapshot suspends. Such a snapshot may contain parts of later
-        // transactions, but all of them have arrived by UPTODATE.
+        // Resume the digest checks. They are suspended after a fuzzy snapshot, because it may contain parts of later
+        // transactions. By UPTODATE, all of those transactions have arrived.
         cx.core.pipeline_mut().end_fuzzy();
         cx.core.pipeline_mut().set_leaders_key_use(self.zab.leaders_key());
         reconfiguring::write_config_znode(cx);
@@ -132,7 +133,8 @@ impl Following {
         }
     }
 
-    /// Stops following the leader if a new configuration requires that and has been saved.
+    /// Stops following the leader if a new configuration changes the leader or this server's role. Does nothing until
+    /// that configuration has been saved.
     pub(crate) fn leave_if_due(&mut self, cx: &mut Context<'_>) -> Step {
         if self.reconfiguration.is_leaving() { self.reconfiguration.finish_if_saved(cx) } else { Ok(()) }
     }
@@ -140,12 +142,13 @@ impl Following {
     /// Reconnects to the same leader, without an election, and requests a snapshot. This is needed when the leader's
     /// records do not match the local history.
     ///
-    /// An election could start an endless cycle. A follower requests a snapshot by hiding its history from the leader,
-    /// and then does not count towards the quorum that establishes an epoch. That does not matter to the current
-    /// leader, whose epoch is established. But a newly elected leader may need this server for its quorum, for example
-    /// if only two members are left. If this server then hides its history, the new leader gets no quorum. If it shows
-    /// its history, synchronization fails again. These two failures would alternate forever (seed 452268 of the
-    /// simulator).
+    /// This server avoids an election, because an election could start an endless cycle. To request a snapshot, a
+    /// follower hides its history from the leader. It then does not count towards the quorum that establishes an epoch.
+    /// That does not matter to the current leader, whose epoch is established.
+    ///
+    /// But a newly elected leader may need this server for its quorum, for example if only two members are left. If
+    /// this server hides its history, the new leader gets no quorum. If this server shows its history, synchronization
+    /// fails again. These two failures would alternate forever (seed 452268 of the simulator).
     pub(crate) fn request_snapshot(&self, cx: &mut Context<'_>, why: &str) -> StepDown {
         cx.handover.request_snapshot_from(self.zab.leader());
         StepDown::because(format!("{why}: requesting a snapshot"))
@@ -159,8 +162,8 @@ impl Following {
             cx.backoff.count_failed_join();
         }
         self.uplink.hang_up(cx.core);
-        // Log all records that still wait for log space. Some may already be applied to the tree, because a quorum can
-        // commit without this server.
+        // Append the records that are still waiting for log space. Some of them may already be applied to the tree,
+        // because a quorum can commit without this server.
         self.backlog.append_all(cx.core);
         let log_end = cx.core.log_end();
         for (zxid, record) in self.pending.into_iter().filter(|(zxid, _)| *zxid <= log_end) {
@@ -200,7 +203,7 @@ impl Following {
         self.forwarding.owes_answers(session)
     }
 
-    /// Whether any of the leader's records wait for log space.
+    /// Whether any records from the leader are waiting for space in the log.
     pub(crate) fn has_held(&self) -> bool {
         self.backlog.held_len() > 0
     }
@@ -491,7 +494,8 @@ impl Following {
         cx.handover.designate(designated);
         let step_down = StepDown::because("the ensemble was reconfigured: new leader or new role");
         if designated.is_none() {
-            // Step down at once, because the server has no clients to answer yet.
+            // Without `designated`, the configuration arrived during synchronization. The server has no clients to
+            // answer yet, so step down at once.
             return Err(step_down);
         }
         // Before stepping down, try to answer the client that requested the reconfiguration.

@@ -54,7 +54,7 @@ impl Uplink {
         self.dial == dial
     }
 
-    /// When the delay before connecting to the leader ends.
+    /// The time at which this learner connects to the leader, if it is waiting for the backoff delay to pass.
     pub(super) const fn timer(&self) -> Option<Instant> {
         self.dial_at
     }

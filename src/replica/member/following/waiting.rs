@@ -32,8 +32,8 @@ pub(super) struct Waiting {
     after_read: bool,
     /// When the request was forwarded to the leader, if it was.
     sent: Option<Instant>,
-    /// The error to return to the client instead of the leader's error. It is set if this server knows a more precise
-    /// one.
+    /// An error that replaces the leader's error in the response to the client. It is set if this server knows a more
+    /// precise error than the leader does.
     refused: Option<ErrorCode>,
     /// For a multi: the indexes of its `create2` operations; see [`create2s`](crate::wire::multi::create2s).
     create2s: Vec<u32>,
@@ -139,7 +139,8 @@ const NOBODY: ConnectionId = ConnectionId { shard: 0, slot: 0, generation: 0 };
 #[derive(Default)]
 pub(super) struct WaitingLines {
     lines: HashMap<SessionId, VecDeque<Waiting>, FixedState>,
-    /// The newest connection of each session resumed on this server, kept until the session ends.
+    /// For each session that was resumed on this server, its newest connection. An entry is kept until the session
+    /// ends.
     newest: HashMap<SessionId, ConnectionId, FixedState>,
     /// The `sync` requests that the leader has not answered yet, in the order in which they were sent.
     syncs: VecDeque<Sync>,
@@ -156,8 +157,8 @@ impl WaitingLines {
         self.push(session, waiting);
     }
 
-    /// Queues a `sync` that this server sent without a client request. It shares one queue with the clients' `sync`
-    /// requests, so that the leader's answers are assigned in order.
+    /// Queues a `sync` that this server sent without a client request. It goes into the same queue as the clients'
+    /// `sync` requests, because the leader's answers are matched to requests by their order.
     pub(super) fn push_own_sync(&mut self) {
         self.syncs.push_back(Sync { session: SessionId::NONE, connection: NOBODY, xid: Xid(0), path: None });
     }
@@ -233,8 +234,8 @@ impl WaitingLines {
         self.lines.remove(&session);
     }
 
-    /// Forgets a session that will get no more responses. Its `sync` requests stay queued, because each SYNC packet
-    /// from the leader answers the oldest queued `sync`.
+    /// Forgets a session that will get no more responses. Its entries in `syncs` remain, because the leader's SYNC
+    /// packets are matched to the entries in order. Without them, later answers would go to the wrong requests.
     pub(super) fn forget(&mut self, session: SessionId) {
         self.lines.remove(&session);
         self.newest.remove(&session);

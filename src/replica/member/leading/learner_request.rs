@@ -22,8 +22,9 @@ impl LearnerRequest {
         Self { request, identities, owner: Owner::learner(link.0) }
     }
 
-    /// Records that the session now belongs to the server `owner`. If this request came from another server, it will
-    /// fail with "session moved". It fails even if the session moves back before the request is processed.
+    /// Notes that the request's session now belongs to the server `owner`. If a different server forwarded this
+    /// request, the request will fail with "session moved". It fails even if the session moves back before the request
+    /// is processed.
     pub(super) fn note_session_owner(&mut self, owner: Owner) {
         if self.owner != owner && self.owner != Owner::BARRED {
             self.owner = Owner::MOVED;

@@ -1,4 +1,5 @@
-//! The leader's connections to its learners: splits incoming bytes into packets, and buffers outgoing packets.
+//! The leader's connections to its learners. This module splits incoming bytes into packets, and buffers outgoing
+//! packets.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -33,8 +34,8 @@ struct Link {
 /// How far the leader has processed the first packet of a learner's connection.
 enum Greeting {
     Awaited,
-    /// The packet claims the id of a server that is already connected. It is held until that server's configured
-    /// addresses are resolved ([`Action::LookUpMember`]).
+    /// The packet claims the id of a server that is already connected. The leader holds the packet back until that
+    /// server's configured addresses are resolved ([`Action::LookUpMember`]).
     Contested(ServerId, QuorumPacket),
     Delivered,
 }
@@ -76,7 +77,7 @@ impl Links {
         self.links.insert(link, Link { report, reader, greeting: Greeting::Awaited, out: Vec::new(), syncing: None });
     }
 
-    /// Forgets a closed connection. Returns whether it was open.
+    /// Removes the entry of a connection that has closed. Returns whether the entry still existed.
     pub(super) fn remove(&mut self, core: &mut Core, link: LinkId) -> bool {
         self.note_syncing(core, link, None);
         self.links.remove(&link).is_some()
@@ -133,8 +134,8 @@ impl Links {
         }
     }
 
-    /// Holds back the first packet of a server that claims the id of a connected member. The packet waits until that
-    /// member's host names are resolved.
+    /// Holds back `greeting`, the first packet on `link`, because its sender claims the id of a member that is already
+    /// connected. The packet waits until that member's host names are resolved.
     pub(super) fn contest(&mut self, core: &mut Core, link: LinkId, server: ServerId, greeting: QuorumPacket) {
         if !self.links.values().any(|link| link.contested() == Some(server)) {
             core.emit(Action::LookUpMember(server));
@@ -144,8 +145,8 @@ impl Links {
         }
     }
 
-    /// Finds a link whose first packet was held back because it claims the id `server`, which another link was already
-    /// using. Removes that packet, and returns it with the id of its link.
+    /// Finds a link that claimed the id `server` while another link was using that id. The first packet of such a link
+    /// is held back. Takes out that packet, and returns it with the id of its link.
     pub(super) fn take_contested(&mut self, server: ServerId) -> Option<(LinkId, QuorumPacket)> {
         let (link, entry) = self.links.iter_mut().find(|(_, link)| link.contested() == Some(server))?;
         match std::mem::replace(&mut entry.greeting, Greeting::Delivered) {

@@ -15,8 +15,9 @@ pub(super) struct Proposals {
     open: Vec<u8>,
     /// The zxid of each record in `open`, and the offset at which the record ends.
     open_ends: Vec<(Zxid, usize)>,
-    /// Proposed records, in order, kept until they can be added to the history. ZAB's own queue cannot be used for
-    /// that: it drops a record before reporting its commit, and drops all records when the leader steps down.
+    /// The proposed records, in order. They stay here until they can be added to the history. ZAB's own queue cannot
+    /// supply them, because ZAB removes a record from it before reporting the commit. ZAB also clears that queue when
+    /// the leader steps down.
     proposed: VecDeque<(Zxid, Bytes)>,
 }
 

@@ -22,7 +22,8 @@ const FORWARDED_BYTES_MAX: usize = 64 << 20;
 
 /// A request that waits for log space.
 pub(super) enum Stalled {
-    /// A local client's request, with the buffer that holds the request bodies of its shard's batch.
+    /// A local client's request, and the buffer that contains its body. All requests in one batch from a shard share
+    /// that buffer.
     Local(Arc<Vec<u8>>, ClientRequest),
     /// A client's request that a learner has forwarded.
     Forwarded(LinkId, LearnerRequest),
@@ -43,7 +44,7 @@ impl Stalled {
         }
     }
 
-    /// Bytes counted against `FORWARDED_BYTES_MAX`.
+    /// The number of bytes that this request counts towards `FORWARDED_BYTES_MAX`.
     fn forwarded_len(&self) -> usize {
         match self {
             Self::Local(..) => 0,
@@ -114,8 +115,8 @@ impl StalledLines {
         }
     }
 
-    /// Records that `session` has moved to `owner`. Its queued requests from any other owner will fail, even if the
-    /// session moves back before they are processed.
+    /// Marks the queued requests of `session` after the session has moved to `owner`. Requests that came from any other
+    /// owner will fail, even if the session moves back before they are processed.
     pub(super) fn moved(&mut self, session: SessionId, owner: Owner) {
         for stalled in &mut self.items {
             if let Stalled::Forwarded(_, request) = stalled

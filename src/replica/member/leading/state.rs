@@ -49,9 +49,9 @@ pub(crate) struct Leading {
     is_configuration_saved: bool,
     /// A postponed decision to step down. It takes effect as soon as this server's configurations are saved.
     leaves: Option<StepDown>,
-    /// For latency metrics: the last zxid and the records' creation times of each batch that is not yet durable
-    /// locally. They are kept separately from the batch, because a quorum may commit the batch before the local disk
-    /// has it.
+    /// Data for the latency metrics, with one entry per batch that is not yet durable on this server. An entry holds
+    /// the batch's last zxid and the creation times of its records. The entry is kept separately from the batch,
+    /// because a quorum may commit the batch before the local disk has it.
     unlogged: VecDeque<(Zxid, Moments)>,
 }
 
@@ -115,8 +115,8 @@ impl Leading {
         self.update_key(cx.core)
     }
 
-    /// Steps down in two cases: a reconfiguration requires it, or the disk has been full for long enough and the other
-    /// members can elect a new leader.
+    /// Steps down if a reconfiguration requires it. Also steps down if the disk has been full for long enough, provided
+    /// that the other members can elect a new leader.
     pub(crate) fn leave_if_due(&mut self, cx: &mut Context<'_>) -> Step {
         let is_disk_full = cx.full_disk.is_step_down_due(cx.now(), self.since, cx.options);
         if is_disk_full && self.has_clients() && self.zab.is_dispensable() {
@@ -179,7 +179,8 @@ impl Leading {
         self.zab.timer()
     }
 
-    /// The log after this zxid must be kept for learners that are catching up. `None` if no learner is catching up.
+    /// Returns the zxid after which the log must be kept, because learners that are catching up still need those
+    /// records. Returns `None` if no learner is catching up.
     pub(crate) fn log_needed(&self) -> Option<Zxid> {
         self.zab.log_needed()
     }
@@ -241,7 +242,8 @@ impl Leading {
     }
 
     pub(crate) fn maintain(&mut self, cx: &mut Context<'_>) -> Step {
-        // Without a lease the shards answer no pings, so clients cannot keep sessions alive. Pause session expiry.
+        // Session expiry is paused while this server has no lease. The shards answer no pings during that time, so
+        // clients cannot keep their sessions alive.
         let now = cx.now();
         match cx.lease.track_gap(now, cx.options) {
             Gap::None => {}
@@ -330,7 +332,8 @@ impl Leading {
         strangers::log_if_stranger(&self.zab, &self.links, link);
     }
 
-    /// Accepts or closes the connections that claim to be `server`, now that its addresses are known.
+    /// Accepts or closes each connection that claims the id `server`. The decision had to wait until that server's
+    /// `addresses` were resolved.
     fn decide_contests(&mut self, cx: &mut Context<'_>, server: ServerId, addresses: &[IpAddr]) -> Step {
         while let Some((link, greeting)) = self.links.take_contested(server) {
             if strangers::is_taken(&self.zab, &self.links, cx.now(), link, server, addresses) {
@@ -522,8 +525,8 @@ impl Leading {
         }
     }
 
-    /// Closes the local connection that `session` used before it moved to a learner. Otherwise the client on that
-    /// connection could still believe that it holds its locks. Called when the session ends or moves back to this
+    /// Closes the local connection that `session` used before it moved to a learner. If that connection stayed open,
+    /// its client could believe that it still holds its locks. Call this when the session ends or moves back to this
     /// server.
     fn close_left(&mut self, core: &mut Core, session: SessionId) {
         if let Some((_, connection)) = self.left.remove(&session) {
@@ -532,7 +535,7 @@ impl Leading {
     }
 }
 
-/// Requests of local clients and of the learners' clients.
+/// Methods that handle client requests, both from local clients and from the learners' clients.
 impl Leading {
     /// Processes a local client's request, or queues it until the log has space.
     pub(crate) fn handle_request(
@@ -711,7 +714,8 @@ impl Leading {
             cx.handover.designate(Some(designated));
             self.phase = Phase::Retiring { was_established: self.has_clients() };
         } else if before.is_some_and(|before| !reconfiguring::is_same_leader(my_id, &before, membership)) {
-            // This server stays leader, but its address has changed. It steps down and leads again at the new address.
+            // This server is still the designated leader, but its address has changed. It steps down, and then leads
+            // again at the new address.
             cx.handover.designate(Some(my_id));
             self.is_configuration_saved = true;
             let step_down = StepDown::because("the ensemble was reconfigured: this leader has a new address");
@@ -728,9 +732,10 @@ impl Leading {
     }
 
     /// Answers the client that requested a reconfiguration, once this server and a quorum of the new configuration have
-    /// saved that configuration. If the leader has decided to step down (`leaves`), it steps down as soon as its own
-    /// save completes. In that case it does not wait for the quorum: the learners have already left, or the wait for
-    /// them has timed out.
+    /// saved that configuration.
+    ///
+    /// A leader that has decided to step down (`leaves`) waits only for its own save, and then steps down. It does not
+    /// wait for the quorum, because the learners have already left or the wait for them has timed out.
     pub(crate) fn finish_reconfiguration_if_saved(&mut self, cx: &mut Context<'_>) -> Step {
         if cx.configurations.is_saving() {
             return Ok(());

@@ -39,9 +39,9 @@ use crate::wire::op::OpCode;
 use crate::wire::quorum::{LearnerInfo, QuorumPacket};
 use crate::zab::{Leader, Strangers};
 
-/// Detects two servers that use the same id. Returns the id in the first packet of a new connection, if a server with
-/// that id is already connected from another address. A member that has only changed its address is not reported,
-/// because its old connection is closed or has been silent for a tick.
+/// Detects two servers that use the same id. `greeting` is the first packet of a new connection, and contains the
+/// sender's id. Returns that id if a server with the same id is already connected from another address. A member that
+/// has only changed its address is not reported, because its old connection is closed or has been silent for a tick.
 pub(super) fn contested(
     zab: &Leader,
     links: &Links,
@@ -53,8 +53,9 @@ pub(super) fn contested(
     rival(zab, links, now, link, server).map(|_| server)
 }
 
-/// If `server` is already connected from an IP address other than that of `link`, returns that other address. The flag
-/// is true if the server is following on that connection, and false if it is still joining.
+/// Checks whether `server` is already connected from a different IP address than `link`. If so, returns the address of
+/// that existing connection and a flag. The flag is true if the server is following on that connection, and false if it
+/// is still joining.
 fn rival(zab: &Leader, links: &Links, now: Instant, link: LinkId, server: ServerId) -> Option<(SocketAddr, bool)> {
     let (present, follows) = zab.present(now, server)?;
     let (peer, present) = (links.peer(link)?, links.peer(present)?);
@@ -94,14 +95,17 @@ pub(super) fn log_if_stranger(zab: &Leader, links: &Links, link: LinkId) {
     }
 }
 
-/// Whether the leader distrusts everything that this learner reports about its clients.
+/// Whether the leader distrusts everything that this learner reports about its clients. This is the case if the learner
+/// is a stranger (a server in no configuration) and the setting for strangers is not `Accepted`.
 pub(super) fn is_limited(zab: &Leader, cx: &Context<'_>, link: LinkId) -> bool {
     zab.stranger(link).is_some() && cx.strangers() != Strangers::Accepted
 }
 
-/// Removes untrusted identities from the request of a stranger (a server that is in no configuration). Returns false if
-/// the request must be dropped without a response. This happens if the stranger may not use the session and the
-/// session's real client is on another server. An error response would go to that client.
+/// Removes untrusted identities from the request of a stranger (a server that is in no configuration).
+///
+/// Returns false if the request must be dropped without a response. This happens if the stranger may not use the
+/// session and the session's real client is on another server. An error response would reach the real client, which did
+/// not send the request.
 pub(super) fn restrict(zab: &Leader, cx: &Context<'_>, link: LinkId, learner: &mut LearnerRequest) -> bool {
     let Some(server) = zab.stranger(link) else { return true };
     if cx.strangers() == Strangers::Accepted {
@@ -122,7 +126,7 @@ pub(super) fn restrict(zab: &Leader, cx: &Context<'_>, link: LinkId, learner: &m
     if may_act {
         return can_take_session(zab, cx, link, session);
     }
-    // Treat a session that is not live on the leader as owned by this learner. It may be a local session, which only
+    // If the session is not live on the leader, assume that this learner owns it. It may be a local session, which only
     // the learner knows.
     let is_held_here = !sessions.is_live(session) || sessions.owner(session) == Some(owner);
     learner.bar();

@@ -36,8 +36,8 @@ impl World {
     }
 }
 
-/// A session close is split into several transactions only if no learner is an Apache server. An Apache server that
-/// became leader would keep a partly closed session alive.
+/// If any learner is an Apache server, the leader must not split a session close into several transactions. If that
+/// Apache server became leader, it would keep the partly closed session alive.
 #[test]
 fn a_large_session_close_is_split_into_steps_unless_there_are_apache_learners() {
     for are_apaches in [false, true] {
@@ -103,8 +103,8 @@ fn an_expired_session_is_disconnected_before_its_ephemerals_are_deleted() {
 /// The epoch runs out of zxids while a session is being closed, so the leader steps down.
 #[test]
 fn the_next_leader_completes_a_multi_step_session_close() {
-    // Creating the session and its ephemerals takes eight transactions, and closing it takes five. The loop therefore
-    // ends the epoch once at each step of the close.
+    // Creating the session and its ephemerals takes eight transactions, and closing the session takes five. With a
+    // limit of 8 to 13 transactions per epoch, each step of the close is interrupted in some run.
     for epoch_txns_max in 8..=13 {
         for asks in [false, true] {
             let mut world = World::with_steps(epoch_txns_max);

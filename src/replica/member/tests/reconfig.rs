@@ -98,8 +98,9 @@ fn a_reconfig_through_any_server_is_applied_by_all_and_returns_the_configuration
     }
 }
 
-/// Regression test for seed 195039 of the simulator. A follower asks the leader with a `sync` whether a quorum has saved
-/// a configuration. The answer for the first configuration says nothing about the second.
+/// Regression test for seed 195039 of the simulator. Before a follower answers a reconfig, it sends a `sync` to learn
+/// from the leader that a quorum has saved the configuration. Each reconfig needs its own confirmation: the one for the
+/// first configuration says nothing about the second.
 #[test]
 fn a_follower_answers_a_second_reconfig_only_after_its_own_confirmation() {
     let mut world = led();
@@ -114,7 +115,8 @@ fn a_follower_answers_a_second_reconfig_only_after_its_own_confirmation() {
             world.run(100);
         }
     }
-    // Server 1 now receives the second commit and the first confirmation.
+    // Server 1 now receives the commit of the second configuration, and the leader's confirmation that a quorum has
+    // saved the first.
     world.paused = BTreeSet::from([3]);
     world.run(100);
     assert!(world.membership(1).to_text().contains("server.9=h2"));

@@ -4,7 +4,7 @@ use super::*;
 use crate::ids::HistoryId;
 use crate::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
 
-/// The data that a server wrote in standalone mode.
+/// Builds a tree like one that a server wrote in standalone mode.
 fn old_tree(options: &pipeline::Options) -> Tree {
     tree_of_epoch(options, 0)
 }
@@ -92,8 +92,8 @@ fn standalone_data_is_replicated_if_its_server_joins_the_first_election() {
     }
 }
 
-/// Servers 2 and 3 lose their disks while server 1 is down, and form a new ensemble. Server 1 must refuse to follow it
-/// and keep its data. `terms` is the number of leaders that the ensemble had before the loss.
+/// While server 1 is down, servers 2 and 3 lose their disks and form a new ensemble. Server 1 must keep its data and
+/// refuse to follow the new leader. `terms` is the number of leaders that the ensemble had before the loss.
 #[test]
 fn a_member_does_not_follow_an_ensemble_that_lost_its_data() {
     for terms in [1, 2] {
@@ -138,8 +138,8 @@ fn a_member_does_not_follow_an_ensemble_that_lost_its_data() {
 fn a_younger_history_does_not_replace_data_by_winning_an_election() {
     let younger = HistoryId::beginning_at(1 << 41, 1);
     let older = HistoryId::beginning_at(1 << 40, 1);
-    // In the last case, server 1 does not refuse to follow. Its data was created at time 7, so it may belong to the
-    // leader's history, which began at time 0.
+    // In the last of the three cases below, server 1 follows the leader. The leader's history began at wall-clock time
+    // 0, and server 1's znodes were created later, at time 7. So these znodes may belong to the leader's history.
     let cases = [
         (HistoryId::UNKNOWN, younger, true),
         (older, younger, true),

@@ -1,4 +1,5 @@
-//! Tests the restrictions on a stranger: a fourth server that only its own configuration lists.
+//! Tests the restrictions on a stranger. Here the stranger is a fourth server, which is listed in its own configuration
+//! but not in the ensemble's.
 
 use super::*;
 use crate::session::password;
@@ -160,8 +161,8 @@ fn a_sync_of_a_moved_session_does_not_block_later_ones() {
 }
 
 /// A client tries to resume its session on a server that is not a member yet. The server must close the connection, and
-/// the session must survive. Without any response, the client would wait until it times out, and later attempts to
-/// resume the session there would hang too.
+/// the session must survive. If the server stayed silent, the client would wait until it timed out. Later attempts to
+/// resume the session on that server would hang too.
 #[test]
 fn a_client_resuming_on_a_joining_server_is_disconnected_and_keeps_its_session() {
     let mut world = world(true, false);
@@ -180,7 +181,8 @@ fn a_client_resuming_on_a_joining_server_is_disconnected_and_keeps_its_session()
 }
 
 impl World {
-    /// Connects from this address as server `id`, and returns how the leader classifies it.
+    /// Connects to the leader from `address`, claiming to be server `id`. Returns the rank that the leader gives to the
+    /// connection.
     fn call(&mut self, link: u32, address: IpAddr, id: i64) -> LearnerRank {
         let info = LearnerInfo::to_bytes(ServerId(id), 0, HistoryId::UNKNOWN);
         let mut greeting = Vec::new();
@@ -194,8 +196,8 @@ impl World {
 
 const ELSEWHERE: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 9));
 
-/// As in Apache, servers do not authenticate. Even so, a server cannot take the place of a member that is following by
-/// claiming its id from another address.
+/// As in Apache, servers do not authenticate. So a server at another address can claim the id of a connected follower.
+/// The leader must not let that server replace the follower.
 #[test]
 fn a_connected_member_cannot_be_replaced_from_another_address() {
     for has_addresses in [false, true] {

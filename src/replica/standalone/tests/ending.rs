@@ -27,8 +27,8 @@ fn with_session(session: SessionId, timeout_ms: i32) -> Replica {
     replica_of(Pipeline::new(options, tree, sessions, Zxid(5)))
 }
 
-/// Runs the replica until it sends a batch to the log, and reports that batch as durable. Returns the messages that it
-/// sent to the shards before that.
+/// Runs the replica until it sends a batch to the log, then tells the replica that the batch is durable. Returns the
+/// messages that the replica sent to the shards before it sent the batch.
 fn step(replica: &mut Replica, now: Now) -> Vec<ToShard> {
     let mut told = Vec::new();
     replica.settle(now);
@@ -98,8 +98,8 @@ fn an_interrupted_multi_step_session_close_resumes_after_a_restart() {
     assert_eq!(replica.core().pipeline().zxid(), Zxid(8), "the close resumes instead of restarting");
 }
 
-/// The work of closing sessions is limited per turn even if each session is small. Closing many small sessions at once
-/// would block clients for as long as closing one large session.
+/// The number of sessions closed per turn is limited, even if each session is small. Without this limit, closing many
+/// small sessions at once would block clients for as long as closing one large session.
 #[test]
 fn sessions_that_expire_together_end_a_few_at_a_time() {
     let mut replica = with_session(SessionId(7), 4000);

@@ -44,13 +44,13 @@ pub(super) struct Replay {
     pub(super) dropped: u64,
     pub(super) doubts: Vec<String>,
     pub(super) warnings: Vec<String>,
-    /// Files from which a transaction was applied.
+    /// The number of log files from which the replay has applied at least one transaction.
     pub(super) files_read: usize,
     pub(super) digests: Digests,
     /// The last zxid before the first gap in the log's zxids.
     pub(super) gap: Option<Zxid>,
-    /// The zxid of a newer snapshot that was skipped because it is damaged. It is cleared when replay applies the
-    /// transaction with that zxid, which shows that the log can replace that snapshot.
+    /// The zxid of a newer snapshot that was skipped because it is damaged. The field is cleared when the replay
+    /// applies the transaction with that zxid. That transaction shows that the log can replace the skipped snapshot.
     pub(super) awaited: Option<Zxid>,
     damage: Damage,
     /// Whether the replay has stopped applying records. All further records are dropped.
@@ -145,8 +145,8 @@ impl Replay {
                 Next::Damaged { offset, what, next } => {
                     let damage = StorageError::damaged(&name, offset, what);
                     if next.is_some_and(|next| next > HEADER_LEN as u64) && lowest > self.last() {
-                        // Replay needs this corrupted record, so do not skip it. Bytes that look like the next record
-                        // could be client data inside the corrupted one.
+                        // Replay needs this corrupted record, so do not skip it. It is also unsafe to continue at what
+                        // looks like the next record. Those bytes could be client data inside the corrupted record.
                         self.damaged(damage)?;
                     } else {
                         self.suspect = Some(Suspect { damage, is_torn: false });
@@ -174,8 +174,8 @@ impl Replay {
         Ok(())
     }
 
-    /// Applies a record. Skips it if the state already includes it, and drops it if it is damaged or lies after the
-    /// point where the replay stops. Returns its zxid.
+    /// Applies a record and returns its zxid. A record that the state already includes is skipped. A record is dropped
+    /// if it is damaged, or if it lies after the point where the replay stops.
     fn record(&mut self, name: &str, record: LogRecord<'_>) -> Result<Zxid, ReadError> {
         let last = self.last();
         let undecodable = |error| {
@@ -210,8 +210,8 @@ impl Replay {
         if !follows {
             self.doubts.push(format!("{name}: the transactions between {last} and {zxid} are missing"));
             if self.damage == Damage::StopBefore {
-                // Stop before the gap, so that the leader sends the missing transactions. It sends only those after our
-                // last zxid.
+                // Stop before the gap. The leader sends only the transactions after our last zxid, so it would never
+                // fill a gap before that zxid.
                 self.is_cut = true;
                 self.dropped += 1;
                 return Ok(zxid);

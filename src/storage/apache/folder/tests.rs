@@ -16,7 +16,7 @@ use crate::time::WallTime;
 
 type Files = Rc<RefCell<BTreeMap<String, Vec<u8>>>>;
 
-/// Keeps the files in memory.
+/// An export target that keeps the files in memory.
 #[derive(Default)]
 struct Memory(Files);
 
@@ -71,8 +71,8 @@ fn exported(disk: &mut SimDisk) -> (Exported, BTreeMap<String, Vec<u8>>) {
     (exported, files)
 }
 
-/// Returns the files of an export without the log's first record, which has the same zxid as the snapshot. The log
-/// therefore begins after the snapshot.
+/// Exports the test data and returns the files. Removes the log's first record, which has the same zxid as the
+/// snapshot, so that the log begins after the snapshot.
 fn apache_files() -> BTreeMap<String, Vec<u8>> {
     let (_, mut files) = exported(&mut ours());
     let mut log = files.remove("log.5").expect("it is there");
@@ -144,7 +144,8 @@ fn damage_before_valid_records_is_refused_reported_or_cut() {
         let found = read_files(&files, Damage::CutAt(Zxid(5))).expect("damage is after the cut").expect("data");
         assert_eq!((digest(&found).0, found.dropped), (Zxid(5), 2), "{place}");
     }
-    // Corrupt the last record. It has its end marker, so it may have been acknowledged and is not a torn write.
+    // Corrupt the last record, but keep its end marker. The marker shows that this is not a torn write, so the record
+    // may have been acknowledged.
     let mut last = files.clone();
     let log = last.get_mut("log.6").expect("it is there");
     let at = log.len() - 3;

@@ -149,9 +149,9 @@ fn a_busy_log_interleaves_snapshot_slices_with_frames() {
     assert!(worst <= 2, "{worst} slices between two frames");
 }
 
-/// A log sync also waits for snapshot data in the device's cache, so the snapshot pauses between slices. It does not
-/// pause if no client writes, or if the log grows too fast. It also does not pause on a full disk, where writes wait
-/// for the purge that follows the snapshot.
+/// A log sync also waits for snapshot data in the device's cache, so the snapshot pauses between slices. The snapshot
+/// does not pause if no client is writing, or if the log grows too fast. It also does not pause on a full disk, because
+/// writes then wait for the purge that follows the snapshot.
 #[test]
 fn a_snapshot_pauses_between_slices_while_clients_write() {
     for (records, is_full, has_rest) in [(1, false, true), (0, false, false), (300, false, false), (1, true, false)] {
@@ -233,9 +233,9 @@ fn a_snapshot_releases_its_tree_version_before_verification() {
     assert!(checked > 0, "the snapshot was not read back: {:?}", rig.disk.history());
 }
 
-/// On a disk whose durable writes block, each frame completes within `submit`. Under load the next batch is already
-/// queued by that time, so the log core never waits for a completion. Background work must still run between the
-/// frames.
+/// If the disk blocks during durable writes, each frame is already complete when `submit` returns. Under load, the next
+/// batch is queued by that time, so the log core never waits for a completion. Background work must still run between
+/// the frames.
 #[test]
 fn background_work_progresses_under_constant_load_with_blocking_writes() {
     let mut rig = Rig::new(Options { segment_len: 8 << 20, ..options() });
@@ -326,8 +326,8 @@ fn zero_filling_keeps_pace_with_the_log_under_load_and_finishes_in_time() {
     assert_eq!(zeros_in(&rig, 4), LEN);
 }
 
-/// Records that are logged during a snapshot must be replayed at the next start. The log core therefore limits their
-/// number by throttling appends.
+/// The next start must replay the records that were logged while a snapshot was being written. The log core therefore
+/// throttles appends during a snapshot, to limit the number of these records.
 #[test]
 fn a_log_that_grows_too_fast_waits_for_the_snapshot() {
     let mut rig = Rig::new(Options { segment_len: 32 << 20, ..options() });

@@ -1,5 +1,6 @@
-//! Tests that the log can be read for learners while it is being written, and that the segments that learners need are
-//! retained. Also tests that the old files are kept when a leader's snapshot from an unrelated history replaces them.
+//! These tests check that the log can be read for learners while it is being written, and that it retains the segments
+//! that learners need. They also cover a leader's snapshot from an unrelated history: the files that it replaces must
+//! be kept.
 
 use super::*;
 use crate::storage::log::read_between;
@@ -74,7 +75,7 @@ fn segments_needed_by_another_server_are_retained_until_released_or_the_disk_is_
     }
 }
 
-/// A leader's snapshot from an unrelated history: it contains none of the data that it replaces.
+/// A leader's snapshot that comes from an unrelated history. It contains none of the local data that it replaces.
 struct Foreign(Numbers);
 
 impl SnapshotSource for Foreign {

@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// A rig with a zero-filled segment on a full copy-on-write disk. Overwriting the zeros would need free space.
+/// Returns a rig whose copy-on-write disk is full. The log has a zero-filled segment, but on such a disk even
+/// overwriting the zeros needs free space.
 fn full() -> Rig {
     let mut rig = Rig::new(options());
     rig.disk.set_copies_on_write(true);
@@ -19,8 +20,8 @@ fn tick(rig: &mut Rig) {
     rig.settle();
 }
 
-/// Checks recovery after a power failure or a kill. The log must hold all durable records. They may be followed, in
-/// order, by records whose write ran out of space.
+/// Checks recovery after a power failure or a kill. The recovered log must hold all durable records. After them, it may
+/// also hold records whose write failed for lack of space. Those records must be in order too.
 fn check_images(rig: &Rig) {
     let images = (0..12).map(|seed| rig.disk.crash_image(seed)).chain([rig.disk.restart()]);
     for image in images {
@@ -91,8 +92,8 @@ fn a_server_shuts_down_cleanly_while_a_frame_waits_for_disk_space() {
     check_images(&rig);
 }
 
-/// To free disk space, the log core removes two kinds of files that it normally keeps. One is the old state that a
-/// leader's snapshot has replaced. The other is the old log that is kept for other servers.
+/// To free disk space, the log core removes two kinds of files that it normally keeps. The first kind holds the old
+/// state, which a leader's snapshot has replaced. The second kind holds old log records that other servers may need.
 #[test]
 fn kept_files_are_removed_while_a_frame_waits_for_disk_space() {
     let mut rig = Rig::new(Options { snapshots_retained: 1, ..options() });

@@ -8,7 +8,7 @@ use crate::storage::log::{segment_name, segment_sequence};
 
 type Files = BTreeMap<String, Vec<u8>>;
 
-/// The tests copy the data directory after each of these numbers of writes.
+/// The tests copy the data directory whenever the number of writes reaches one of these values.
 const MOMENTS: [i64; 13] = [0, 1, 2, 49, 50, 51, 99, 120, 149, 150, 199, 200, 240];
 
 fn how() -> core::Options {
@@ -45,8 +45,8 @@ fn mixed(log: &Files, snapshots: &Files) -> SimDisk {
     SimDisk::with_files(log.chain(snapshots).map(|(name, bytes)| (name.clone(), bytes.clone())))
 }
 
-/// Starts three times on `disk`, and creates a znode each time. Every start must recover `expected` and the added
-/// znodes. Only the first start may find that the log ends before the snapshot.
+/// Recovers from `disk` three times, and creates a znode after each recovery. Every recovery must find `expected` and
+/// the znodes created so far. Only the first recovery may report that the log ends before the snapshot.
 fn go_on(disk: &mut SimDisk, expected: &[String]) {
     for start in 0..3 {
         let found = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).expect("recovery succeeds");
@@ -106,7 +106,7 @@ fn member() -> Options {
     Options { is_member: true, ..Options::default() }
 }
 
-/// The epochs of a member that has joined a leader after its last record, which is of epoch 0.
+/// The epochs of a member whose last record is from epoch 0. The member has joined a leader since it wrote that record.
 const JOINED: Epochs = Epochs { accepted: Epoch(3), current: Epoch(2), in_doubt: false, history: HistoryId::UNKNOWN };
 
 fn after_joining(mut disk: SimDisk) -> SimDisk {
@@ -115,7 +115,8 @@ fn after_joining(mut disk: SimDisk) -> SimDisk {
 }
 
 /// A member that has lost the end of its log may have lost acknowledged writes. So no election may count its vote, and
-/// it must not claim the history of its newest epoch. Both hold even if the power fails at any point during the repair.
+/// the member must not claim to have the history of its newest epoch. Both rules hold even if the power fails at any
+/// point during the repair of the log.
 #[test]
 fn a_member_that_has_lost_records_is_in_doubt_and_falls_back_to_the_epoch_of_its_data() {
     let states = history();

@@ -1,6 +1,6 @@
-//! Tests iterations that release the map nodes that they have already visited. During each iteration, the writer edits
-//! the map, creates versions, rewinds and frees nodes. Test builds overwrite freed memory, so a use after free shows as
-//! a wrong checksum.
+//! Tests of map iterators that release the nodes that they have already visited. While such an iterator is in use, the
+//! writer edits the map, creates versions, rewinds and frees nodes. Test builds overwrite freed memory, so a use after
+//! free shows as a wrong checksum.
 
 use super::*;
 
@@ -19,7 +19,8 @@ impl<const HASH: u8> Walk<HASH> {
         Self { map: held.map, pin: held.pin, model: held.model, cursor }
     }
 
-    /// Advances by `entries` entries and checks each against the model. Returns true when the walk is complete.
+    /// Continues the walk for up to `entries` steps, and checks each visited entry against the model. Returns true when
+    /// the walk is complete.
     fn go_on(&mut self, seed: u64, entries: u64) -> bool {
         let mut iter = self.map.iter_from(&self.cursor);
         for _ in 0..entries {

@@ -21,7 +21,7 @@ fn commit(leader: &mut Leader, history: &mut History, counter: u32) {
     history.push(zxid, record((zxid, 1)));
 }
 
-/// An established leader whose learner on link B is being sent a snapshot at (4,7).
+/// Returns an established leader that is sending a snapshot at zxid (4,7) to the learner on link B.
 fn sending_snapshot() -> (Leader, History) {
     let (mut leader, history) = (established(), short_history());
     leader.link_opened(NOW, B);
@@ -67,7 +67,8 @@ fn commits_during_catch_up_are_sent_from_the_log_then_from_memory_then_live() {
 #[test]
 fn only_durable_records_are_read_from_the_log() {
     let (mut leader, mut history) = sending_snapshot();
-    // Mark five proposals as committed, as if followers had acknowledged them before they were durable on this server.
+    // Mark five proposals as committed. This simulates followers that acknowledge proposals which are not yet durable
+    // on the leader.
     let zxids: Vec<_> = (1..=5).map(|counter| propose(&mut leader, counter)).collect();
     for zxid in &zxids {
         history.push(*zxid, record((*zxid, 1)));
@@ -91,9 +92,9 @@ fn sign(leader: &mut Leader, now: Instant, zxid: Zxid, history: &History) -> Vec
     actions(leader)
 }
 
-/// After the leader has written a snapshot to the socket, the data may still be in the kernel's buffers. The leader
-/// must therefore send nothing more until the learner has installed the snapshot. Otherwise new proposals would pile up
-/// in memory.
+/// A snapshot that the leader has written to the socket may still be in the kernel's buffers. A finished write
+/// therefore does not show that the learner is ready. The leader must send nothing more until the learner has installed
+/// the snapshot, or new proposals would pile up in memory.
 #[test]
 fn nothing_is_sent_while_a_learner_installs_its_state() {
     let (mut leader, mut history) = sending_snapshot();

@@ -251,13 +251,14 @@ fn after_a_reconfiguration_the_new_quorum_is_enough() {
     assert_eq!(all_acknowledge(&mut leader, &[A], 2).last(), Some(&committed(2)));
 }
 
-/// The client's `reconfig` succeeds only after a quorum has saved the configuration, because success promises that the
-/// new members can start without the old ones.
+/// The client's `reconfig` succeeds only after a quorum has saved the configuration. A successful response guarantees
+/// that the new members can start without the old members.
 #[test]
 fn a_reconfiguration_is_saved_when_a_quorum_has_answered_a_later_ping() {
     let mut leader = leading();
     let pong = |leader: &mut Leader, link: LinkId| feed(leader, link, packet(PacketType::PING, START));
-    // A ping round that began before the activation does not show that the configuration is saved.
+    // This tick starts a ping round before the new configuration is activated. An answer to that round must not count
+    // as proof that the configuration is saved.
     leader.tick(leader.timer().unwrap());
     reconfigure(&mut leader, "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2", 1);
     let caused = all_acknowledge(&mut leader, &[A], 1);
@@ -327,8 +328,8 @@ fn a_removed_leader_steps_down_even_if_learners_stay_connected() {
     assert!(now.since(NOW) <= limit, "expected a step-down soon after syncLimit, took {:?}", now.since(NOW));
 }
 
-/// Strimzi issue 8675: a leader that mistakes itself for another server never commits again. So the leader compares
-/// host names without resolving them when it looks for itself in a new configuration.
+/// Strimzi issue 8675: a leader that fails to recognize itself in a new configuration never commits again. So when the
+/// leader looks for its own entry, it compares the host names as text and does not resolve them.
 #[test]
 fn strimzi8675_a_leader_keeps_leading_if_it_stays_a_voter_at_the_same_quorum_address() {
     for (text, designated) in [

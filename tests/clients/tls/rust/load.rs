@@ -20,7 +20,8 @@ async fn connect(address: &str, authority: &str, certificate: &str) -> Result<Cl
         .await
 }
 
-/// Returns the number of answers.
+/// Sends rounds of large reads, with one write per round that fires a watch. Returns the number of responses to these
+/// reads and writes.
 async fn put_load(client: &Client) -> Result<usize, Error> {
     let big: Vec<u8> = (0..BIG_LEN).map(|at| (at % 251) as u8).collect();
     let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
