@@ -319,9 +319,9 @@ impl Worker {
             let (at, round) = self.turn;
             let connection = &mut self.connections[at];
             connection.owed += 1;
-            // Connections become due in round-robin order. Once `due` contains every connection, a further entry would
-            // be a duplicate.
-            if due.len() < self.connections.len() {
+            // Connections become due in round-robin order. Once `due` contains them all, a further entry would be a
+            // duplicate.
+            if due.len() < pace.paced(self.connections.len()) {
                 due.push(at);
             }
             self.turn = if at + 1 == pace.paced(self.connections.len()) { (0, round + 1) } else { (at + 1, round) };
