@@ -192,7 +192,8 @@ pub fn expect_log(data_dir: &Path, data_log_dir: &Path) {
         tracing::warn!(
             target: "storage",
             file = %expected.display(), %error,
-            "cannot write marker file; without it, a later start may not detect that dataLogDir is not mounted"
+            "cannot write the marker file that records that a log exists; if dataLogDir is unmounted later, the server \
+             may start without its log"
         );
     }
 }

@@ -229,8 +229,8 @@ impl DynamicFiles {
             tracing::warn!(
                 target: "ensemble",
                 %error,
-                "cannot copy the ensemble's configuration to dataDir; it will be lost if the folder that the zoo.cfg \
-                 symlink points into is replaced"
+                "cannot copy the ensemble's configuration to dataDir. The only copy is in the target folder of the \
+                 zoo.cfg symlink, and will be lost if that folder is replaced"
             );
         }
         let is_beside = self.static_file.as_ref() == Some(&self.in_data_dir);

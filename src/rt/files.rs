@@ -1,4 +1,6 @@
-//! Blocking access to files outside the log thread's folder. Never call these functions on an executor.
+//! Blocking helpers that create, list, open and remove files. The log and its snapshots do not use them.
+//!
+//! Never call these functions on an executor, because they would stall its other tasks.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;

@@ -156,8 +156,8 @@ impl SlowOperations {
                 took_ms = span.end.since(span.start).as_millis() as u64,
                 threshold_ms = self.threshold.as_millis() as u64,
                 suppressed_warnings = unsaid,
-                "a log file operation took longer than fsync.warningthresholdms and may have delayed writes (creating \
-                 a segment, saving an epoch or updating the log directory)"
+                "creating a log segment, saving an epoch or updating the log directory took longer than \
+                 fsync.warningthresholdms; writes may have been delayed"
             );
         }
         Some(span)

@@ -1,4 +1,5 @@
-//! Each test is named after a rule of `WatchManager`, `DataTree.addWatch`, `containsWatcher` or `removeWatch`.
+//! Tests of the watch table. Each test checks one rule of Apache's `WatchManager`, or of the watch methods in Apache's
+//! `DataTree`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The arguments that every command receives.
+//! The context in which every shell command runs: the client and the screen.
 
 use super::screen::Screen;
 use crate::client::Client;

@@ -1,4 +1,4 @@
-//! Combines all evidence into the state of each member.
+//! Decides which state the web console shows for each member of the ensemble.
 //!
 //! There are four sources of evidence. From most to least trusted, they are the member's own report, the leader's list
 //! of learners, this server's election connections, and a failed connection to one of the member's ports. A member

@@ -48,8 +48,8 @@ pub(super) fn log_kept_files(folders: &[PathBuf]) {
         target: "ensemble",
         folder = names(folders), command, data_dir = %data_dir.display(),
         "replacing this member's data with the leader's snapshot. The old files are kept as *.replaced until two more \
-         snapshots are written or the disk is full. To inspect them, run `command`, then start a standalone server on \
-         `data_dir`"
+         snapshots are written or the disk is full. To inspect the old data, run the command shown here, and start a \
+         standalone server with dataDir set to the `data_dir` field"
     );
 }
 

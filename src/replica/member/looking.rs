@@ -101,8 +101,8 @@ impl Looking {
             target: "ensemble",
             ?missing,
             "not voting, because this member may have lost acknowledged writes. Start the missing voters. If they are \
-             permanently lost or this member is new, create the file `initialize` in its dataDir and restart it to \
-             vote with its current data"
+             permanently lost, or this member is new, force it to vote: create the file `initialize` in this member's \
+             dataDir and restart the member"
         );
     }
 

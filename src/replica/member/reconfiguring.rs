@@ -96,8 +96,9 @@ fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>
         tracing::warn!(
             target: "ensemble",
             znode_members = %members, version_line = format!("version={version:x}"),
-            "/zookeeper/config is newer than the configuration files, so a leader needs a quorum of both member lists. \
-             To use only zoo.cfg, add the line in `version_line` after its server.N lines and restart"
+            "the member list in /zookeeper/config is newer than the list in the configuration files. An election needs \
+             a quorum of each list. To use only zoo.cfg, append the value of the `version_line` field to zoo.cfg and \
+             restart"
         );
     }
     Some(Arc::new(recovered))

@@ -1,4 +1,4 @@
-//! A durable tree in a real directory: [`DurableTree`] on the runtime's disk and clock.
+//! Stores a tree of znodes in a directory, without a server. This file connects [`DurableTree`] to a real disk and clock.
 
 use std::fmt;
 use std::path::{Path, PathBuf};

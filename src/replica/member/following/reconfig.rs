@@ -142,8 +142,8 @@ fn can_keep(own: &Membership, leaders_text: &[u8]) -> bool {
         target: "ensemble",
         leader_config = %text, version_line = format!("version={version:x}"),
         "cannot join the reconfigured ensemble because reconfigEnabled is false on this server. Set \
-         reconfigEnabled=true on all servers and restart this one. Or, if zoo.cfg lists the correct members, add the \
-         line in `version_line` after its server.N lines and restart"
+         reconfigEnabled=true on all servers and restart this one. Or, if zoo.cfg lists the correct members, append \
+         the value of the `version_line` field to zoo.cfg and restart"
     );
     false
 }
@@ -158,9 +158,9 @@ pub(super) fn log_if_older(cx: &Context<'_>, activated: &Membership) {
             target: "ensemble",
             leader_version = format_args!("{:x}", activated.version),
             own_version = format_args!("{:x}", present.version),
-            "the leader's configuration is older than this server's, ignoring it; the data may have been wiped or \
-             restored. On each server, remove the version suffix from the dynamic file's name and from \
-             dynamicConfigFile"
+            "ignoring the leader's configuration because it is older than this server's. The data may have been wiped \
+             or restored. To fix this on each server, rename the dynamic configuration file so that it has no version \
+             suffix, and update dynamicConfigFile"
         );
     }
 }
