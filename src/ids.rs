@@ -66,10 +66,11 @@ impl fmt::Display for Zxid {
 pub struct Epoch(pub u32);
 
 impl Epoch {
-    /// The largest epoch increase accepted from an unauthenticated peer. The epoch grows by one each time a quorum
-    /// elects a leader, so a real jump of this size would require 65,536 elections. A larger jump means that the peer
-    /// has data from another ensemble, or is an attacker. Accepting such jumps could use up the epochs, because they
-    /// never decrease and there are only 2^31 of them.
+    /// The largest epoch increase accepted from an unauthenticated peer. Without a limit, a peer could use up the
+    /// epochs: there are only 2^31, and they never decrease.
+    ///
+    /// The epoch grows by one each time a quorum elects a leader. So a legitimate increase of this size would take
+    /// 65,536 elections. A peer that reports a larger increase has data from another ensemble, or is an attacker.
     pub const LEAP_MAX: u32 = 1 << 16;
 
     /// Whether this epoch is no greater than `known` plus [`Self::LEAP_MAX`]. Such an epoch may be accepted from a
@@ -117,14 +118,13 @@ impl HistoryId {
     /// Returns a member's history id after the admin command `restore`. `self` is the id before the restore, and `hash`
     /// is the hash of the snapshot file. All members compute the same id without communicating.
     ///
-    /// The same file may be restored twice, so the current history may have begun with an earlier restore of that file.
-    /// `has_changed` says whether the tree has changed since the earlier restore. If the tree has changed, the id must
-    /// change too. If the member kept the old id, its leader would send it the changes that the restore has just
-    /// undone.
+    /// The operator may restore the same file a second time. `has_changed` says whether the tree has changed since the
+    /// first restore. If it has, the second restore must produce a new id. With the old id, the leader would send this
+    /// member the very changes that the second restore has just undone.
     ///
-    /// If the tree has not changed, the id stays the same. This matters when the operator restores the members one by
-    /// one. The last member may already have received the new id from the others, and its own restore must not change
-    /// that id again.
+    /// If the tree has not changed since the earlier restore, the id stays the same. This matters when the operator
+    /// restores the members one by one. By the time the last member is restored, it may already have received the new
+    /// id from the others. Its own restore must not change that id again.
     #[must_use]
     pub const fn after_restore(self, hash: u64, has_changed: bool) -> Self {
         let first = Self::RESTORED_TAG << 56 | hash >> 16 << 8;
@@ -146,8 +146,9 @@ impl HistoryId {
         self.beginning().is_some() && !self.is_younger_than(Self::beginning_at(unix_ms, 0))
     }
 
-    /// Whether this history began with an empty tree, and began later than `other`. If the id of `other` does not show
-    /// a start time, `other` counts as the older history.
+    /// Whether this history began later than `other`. Only the id of a history that began with an empty tree contains a
+    /// start time. A history without a start time counts as older than any history with one. If neither has one, the
+    /// result is false.
     pub fn is_younger_than(self, other: Self) -> bool {
         self.beginning() > other.beginning()
     }

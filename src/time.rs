@@ -1,8 +1,8 @@
 //! Represents time as plain numbers. The state machines never read a clock: the I/O layer reads it and passes the time
 //! to them.
 //!
-//! The two types must not be mixed. [`Instant`] is monotonic and measures durations. [`WallTime`] is stored in a
-//! znode's `ctime` and `mtime`, and may jump.
+//! This module has two time types, which must not be mixed. [`Instant`] is monotonic and measures durations.
+//! [`WallTime`] is stored in a znode's `ctime` and `mtime`, and may jump.
 
 use std::ops::{Add, Sub};
 use std::time::Duration;

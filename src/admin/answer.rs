@@ -19,7 +19,8 @@ use crate::ids::SessionId;
 use crate::latency::{Histogram, Stage};
 use crate::wire::op::OpCode;
 
-/// The expensive parts of a [`Status`] that a command uses. `server`, `about` and `trace_mask` are always required.
+/// Tells the server which expensive fields of [`Status`] it must collect for a command. The fields `server`, `about`
+/// and `trace_mask` are not listed here, because the server must always fill them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Needs {
     /// Whether the command uses `Status::connections`.
@@ -76,8 +77,8 @@ pub fn answer_not_serving(word: Word, status: &Status) -> String {
     }
 }
 
-/// Formats the response to a four-letter command, for a server that is serving requests. The connection is closed after
-/// the response.
+/// Formats the response to a four-letter command. Use this function only while the server is serving requests. The
+/// connection is closed after the response.
 pub fn answer(word: Word, status: &Status) -> String {
     let mut text = String::new();
     let out = &mut text;
@@ -417,8 +418,8 @@ fn summary_with_percentiles(out: &mut String, name: &str, values: &Histogram) {
     }
 }
 
-/// Prints a latency metric that Apache does not report. The output has the average, three percentiles and the maximum,
-/// in microseconds, and the count.
+/// Prints a latency metric that Apache does not report. The output has the number of samples, and their average, p50,
+/// p99, p999 and maximum in microseconds.
 fn microseconds(out: &mut String, name: std::fmt::Arguments<'_>, values: Option<&Histogram>) {
     let tally = values.map_or_else(Tally::default, |values| *values.tally());
     put(out, format_args!("zk_{name}_avg\t{}\n", java::average(tally.sum, tally.count)));

@@ -77,9 +77,11 @@ commands! {
 }
 
 impl Command {
-    /// Whether the command fails with [`NOT_SERVING`] on a member without a leader. Unlike in Apache, `restore` works
-    /// without a leader. This is needed because an ensemble is restored one member at a time. The last members have no
-    /// leader by the time they are restored.
+    /// Whether the command fails with [`NOT_SERVING`] on a member without a leader.
+    ///
+    /// Unlike in Apache, `restore` works without a leader. This is needed because an operator restores an ensemble one
+    /// member at a time. A restored member does not form a quorum with unrestored members, so the last unrestored
+    /// members have no leader.
     pub const fn needs_serving(self) -> bool {
         !matches!(
             self,

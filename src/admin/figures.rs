@@ -216,8 +216,9 @@ names! {
         ReadCommitProc = "read_commitproc_time_ms",
         /// The same values as `Update`, on ensemble members.
         WriteCommitProc = "write_commitproc_time_ms",
-        /// The time to commit a write that a client sent to another server, and to make it visible on this server. It
-        /// is approximated by the duration of the replica's loop iteration that does this work.
+        /// The time that this server takes to commit a write and make it visible, if the client sent the write to
+        /// another server. The value is an approximation: it is the duration of the replica's whole loop iteration that
+        /// commits the write.
         ServerWriteCommitted = "server_write_committed_time_ms",
     }
 }

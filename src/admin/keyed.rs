@@ -53,8 +53,8 @@ pub struct LearnerFigures {
     pub ack_latency: Option<Histogram>,
 }
 
-/// The total limits and the total usage of all quotas in a namespace. If a quota does not set one of these values, -1
-/// is added to that total, as in Apache.
+/// The limits and the usage, summed over all quotas in a namespace. As in Apache, a value that a quota does not set
+/// counts as -1 in the sum.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct QuotaSums {
     pub(super) count_limit: i64,

@@ -1,13 +1,16 @@
 //! Formats a server's status for operators: four-letter commands, admin commands, health checks and Prometheus metrics.
 //! This module does no I/O and reads no clock.
 //!
-//! [`answer()`] returns the same text as Apache's server. [`needs`] lists the parts of a [`Status`] that the server
-//! must collect first. The server itself performs the side effects of `crst`, `srst` and `stmk`, before or after it
-//! sends the text. Metrics of components that this server lacks are zero.
+//! [`answer()`] formats the response to a four-letter command, with the same text as Apache's server. Before the call,
+//! the server must collect the parts of the [`Status`] that [`needs`] lists. Metrics of components that this server
+//! lacks are zero.
 //!
-//! [`command`] names the admin commands of the HTTP interface. [`report`] formats the server's status as [`json`]
-//! responses to these commands. [`prometheus`] formats the metrics for `/metrics`, and [`dashboard`] has the queries
-//! that read these metrics.
+//! This module does not perform the side effects of `crst`, `srst` and `stmk`. The caller performs them, before or
+//! after it sends the response.
+//!
+//! The [`command`] module lists the admin commands of the HTTP interface. The [`report`] module builds their [`json`]
+//! responses from the server's status. The [`prometheus`] module formats the metrics for `/metrics`. The [`dashboard`]
+//! module contains the queries that read those metrics.
 
 mod absent;
 mod answer;

@@ -184,7 +184,8 @@ pub fn server_stats(status: &Status, uptime_ms: u64) -> Fields {
         "min_latency" => server.latency.min() / 1000,
         "num_alive_client_connections" => server.connections,
         "auth_failed_count" => monitor.auth_failed,
-        // Apache counts the next two values only with Netty, and reports zero with its default NIO transport.
+        // The next two counters are always zero, as they are in Apache with its default NIO transport. Apache updates
+        // them only when it uses Netty.
         "non_mtlsremote_conn_count" => 0,
         "non_mtlslocal_conn_count" => 0,
         "uptime" => uptime_ms,

@@ -86,7 +86,8 @@ impl Target {
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
             return Ok(Self { folder: parent.to_owned(), file: Some(name) });
         }
-        // Prefer `zoo-1` to `version-2` if both have data. Skip an empty folder: a failed start can leave one behind.
+        // Use this server's subfolder (`zoo-1`) if it has data, and otherwise try Apache's (`version-2`). A subfolder
+        // can exist without data, because a failed start may leave an empty one behind.
         let inner = [config::folder(path), path.join(APACHE_FOLDER)].into_iter().find(|inner| has_data(inner));
         Ok(Self { folder: inner.unwrap_or_else(|| path.to_owned()), file: None })
     }

@@ -305,8 +305,9 @@ fn judge(disk: &mut ReadOnlyFolder) -> Result<Judged, String> {
     Ok(Judged { records, is_digest_checked, gap: None })
 }
 
-/// Checks that the newest state can be recovered from a folder of Apache ZooKeeper. Apache's log records, unlike ours,
-/// do not refer to the previous record, so gaps are detected by comparing consecutive zxids.
+/// Checks that the newest state can be recovered from Apache ZooKeeper's files in `folder`. To detect missing
+/// transactions, this function compares consecutive zxids. It has no other way, because Apache's log records, unlike
+/// ours, do not refer to the previous record.
 fn judge_apache(folder: &Path) -> Result<Judged, String> {
     let [mut snapshots, mut logs] = [ReadOnlyFolder::new(folder), ReadOnlyFolder::new(folder)];
     let (mut records, mut last, mut gap) = (0, None, None);
@@ -324,8 +325,9 @@ fn judge_apache(folder: &Path) -> Result<Judged, String> {
     if apache::folder::snapshots(&mut snapshots).map_err(|error| error.to_string())?.is_empty() {
         return match gap {
             None => Ok(Judged { records, is_digest_checked: false, gap }),
-            // The gap may be harmless, because installing a leader's snapshot also leaves a gap in a member's log. No
-            // snapshot is available here to check that, so the error explains how to check.
+            // The gap may be harmless: a member's log also has a gap after it installs a leader's snapshot. This folder
+            // has no snapshots, so we cannot tell whether one covers the gap. The error message tells the operator how
+            // to find out.
             Some((last, next)) => Err(format!(
                 "the transactions between {last} and {next} are missing. `zoo-server import --check ZOO_CFG` shows \
                  whether a snapshot in dataDir has them"

@@ -1,5 +1,5 @@
-//! Rate limit for log lines. Lines are counted separately for each call site, and for each address or server that they
-//! name.
+//! Rate limit for log lines. The limit applies separately to each call site, and to each address or server id that a
+//! line mentions.
 //!
 //! Any client can cause the same log line many times, for example with invalid data or wrong passwords. Without a
 //! limit, these lines could fill the disk. Each call site may log a burst of [`LINES_MAX`] lines, and after that one
@@ -133,9 +133,10 @@ impl LogLimit {
         false
     }
 
-    /// Ends the current period of the rate limit, and returns a summary for each call site whose lines were suppressed.
-    /// Each call site counts its logged lines separately per address or server id. This function decrements every
-    /// count, so that one more line can be logged for each address or server id.
+    /// Ends the current period of the rate limit, and returns a summary for each call site that had lines suppressed.
+    ///
+    /// Each call site counts its logged lines per address or server id. This function lowers every count by one, which
+    /// allows one more line for each address or server id.
     fn end_period(&self) -> Vec<Summary> {
         let mut summaries = Vec::new();
         self.lock().retain(|_, place| {

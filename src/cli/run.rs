@@ -100,7 +100,8 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     let is_marked = config::take_initialize(&storage.data_dir)?;
     let has_lost_log = config::check_log(&storage.data_dir, &storage.data_log_dir, is_marked)?;
     let mut options = server_options(&config)?;
-    // Run this after `check_log`. Otherwise, if our log were missing, Apache's data would look newer and be imported.
+    // `check_log` must come first, because it stops the startup if this server's log is missing. Without that log,
+    // Apache's data would look newer than this server's, and this call would import it.
     takeover::before_start(&config, &options)?;
     finish_restore(&config, &options)?;
     let staging = Staging::of(&options);

@@ -1,8 +1,8 @@
 //! Imports and exports Apache ZooKeeper's data. An import runs at the first start or with `zoo-server import`. An
 //! export runs with `zoo-server export`.
 //!
-//! Apache's files are in the folder `version-2`. This server's files are in `zoo-1`, next to that folder. An outdated
-//! folder is renamed, never deleted.
+//! Apache's files are in the folder `version-2`. This server's files are in `zoo-1`, next to that folder. When an
+//! import or export replaces one of these folders, it renames the old folder and never deletes it.
 
 mod files;
 
@@ -31,12 +31,13 @@ use crate::storage::apache::origin::{Decision, Standing};
 use crate::storage::epochs::Epochs;
 use crate::time::WallTime;
 
-/// Marker file in `dataDir`. It records that this server has written to its own folder since `version-2` was exported
-/// or imported.
+/// A marker file in `dataDir`. It exists if this server has written to `zoo-1` since the last import or export.
+/// Apache's `version-2` folder is then outdated.
 const USED: &str = "zoo-1.used";
 
-/// Marker file, written before our folders in `dataDir` and `dataLogDir` are renamed. If the process crashes before
-/// both are renamed, the next start finds the marker and finishes the renaming.
+/// The name of a marker file that lets the next start finish an interrupted renaming. Outdated data is set aside by
+/// renaming the folder `zoo-1` in both `dataDir` and `dataLogDir`. The marker is written first, because the process may
+/// crash before both folders are renamed.
 const SET_ASIDE: &str = "set-aside";
 
 /// The name of a file in `dataDir`. While an import replaces the data folder `zoo-1`, this file preserves two values of
@@ -225,13 +226,15 @@ fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option
     if let Some(own) = judged.own {
         let prepare = || {
             if epochs.is_some() {
-                // `--use version-2` can replace `zoo-1` with older data, which may lack acknowledged writes. If
-                // `zoo-1` itself is in doubt, even newer data may lack them.
+                // Mark the member as in doubt if the imported data may lack acknowledged writes. There are two such
+                // cases. First, `--use version-2` can import data that is older than `zoo-1`. Second, `zoo-1` may
+                // already be in doubt, and importing newer data does not remove that doubt.
                 let in_doubt = own.epochs.in_doubt || judged.apache.rank() < (own.epochs.current, own.zxid);
                 write_durably(data_dir, PROMISED, &format!("{} {in_doubt}", own.epochs.accepted.0))?;
             }
-            // Remove the `USED` marker, which records that this server has written to `zoo-1`. Otherwise, if the import
-            // is interrupted, the next start would report `zoo-1` as lost.
+            // Remove the `USED` marker before `zoo-1` is renamed. The marker says that this server has written to
+            // `zoo-1`. If it stayed, a start after an interrupted import would find the marker but no folder, and
+            // report lost data.
             forget_use(data_dir)
         };
         prepare().map_err(|error| folder_failed("writing a marker file", data_dir, &error))?;
@@ -261,8 +264,8 @@ fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option
     Ok(())
 }
 
-/// Reads Apache's data, and for an ensemble member also the epochs. For a member, reading stops at a corrupted or
-/// missing record, because the leader sends the remaining transactions later.
+/// Reads Apache's data. If this server is an ensemble member, it also reads the epochs. A member tolerates a corrupted
+/// or missing record: it stops reading there, and later gets the remaining transactions from the leader.
 fn read(
     config: &Config,
     options: &Options,
@@ -403,8 +406,9 @@ pub(super) fn import(args: &ImportArgs) -> ExitCode {
     })
 }
 
-/// Runs a command that may create files in this server's data folders (`zoo-1`). Afterwards, files that were created as
-/// root are given to the owner of the enclosing folder. This happens even if the command has failed.
+/// Runs a command that may create files in this server's data folders (`zoo-1`). If the command runs as root, the
+/// server's user may be unable to open these files. So this function then changes their owner from root to the owner of
+/// the enclosing folder. It does so even if the command has failed.
 fn with_folders(
     args: &ConfigArgs,
     command: impl FnOnce(&Config, &Options) -> Result<ExitCode, Failure>,
@@ -465,8 +469,9 @@ fn no_own_data(config: &Config) -> Failure {
     Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.display()), Some("check dataDir and dataLogDir"))
 }
 
-/// Changes the ownership of files that root created in `zoo-1`, so that the server's user can open them. The new owner
-/// is the owner of the enclosing folder.
+/// Lets the server's user open the files that root created in this server's `zoo-1` folders. Each `zoo-1` folder gets
+/// the owner of its parent (`dataDir` or `dataLogDir`). The files in it then get the folder's owner. Only files and
+/// folders that root owns are changed.
 fn give_to_owners(config: &Config) {
     for parent in [&config.storage.data_dir, &config.storage.data_log_dir] {
         let folder = config::folder(parent);
@@ -539,8 +544,8 @@ fn export_now(config: &Config, options: &Options) -> Result<ExitCode, Failure> {
             });
         }
     };
-    // The `USED` marker says that Apache's `version-2` folder is outdated. The folder is now up to date again, so
-    // remove the marker.
+    // Remove the `USED` marker, which says that Apache's `version-2` folder is outdated. The export has just brought
+    // that folder up to date.
     let _ = forget_use(&config.storage.data_dir);
     say(&format!(
         "{APACHE_FOLDER} is ready for an Apache server: {znodes} znodes and {sessions} sessions at {zxid}; the last {records} transactions are \

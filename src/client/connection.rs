@@ -123,8 +123,8 @@ impl Connection<'_> {
         }
     }
 
-    /// Sends the client's identities, watches and queued requests. Callers can write to the connection only after these
-    /// have been sent.
+    /// Enters the connected state and sends the first requests: the client's auth identities, its watches, and any
+    /// queued requests. Other threads can write to the connection only after these requests have been sent.
     fn enter_connected(&self, grant: &Grant) -> io::Result<()> {
         let connected =
             if grant.is_read_only { ConnectionState::ConnectedReadOnly } else { ConnectionState::Connected };
@@ -268,9 +268,9 @@ fn handle_response(shared: &Shared, header: &ReplyHeader, body: &[u8]) -> io::Re
 /// The first frames on a new connection: identities, watches, then queued requests.
 fn take_first_frames(state: &mut State) -> Vec<u8> {
     let mut out = Vec::new();
-    // Auth responses are assigned to waiting callers in order. The identities from earlier connections are sent first,
-    // but no caller waits for their responses. Queue a `None` for each, so that the later responses reach the right
-    // callers.
+    // Each auth response goes to the next caller in `pending_auths`. On a new connection, the client first resends the
+    // identities from earlier connections. No caller waits for the responses to those. Put a `None` at the front for
+    // each resent identity, so that later responses reach the right callers.
     for _ in state.pending_auths.len()..state.identities.len() {
         state.pending_auths.push_front(None);
     }

@@ -209,8 +209,9 @@ impl Shared {
         }
     }
 
-    /// Sets the client's state to `connection`, which is a final state. A client that is already in a final state keeps
-    /// that state. In both cases, this function ends all requests and watches, and makes the background thread exit.
+    /// Ends the client: fails all pending requests, drops all watches, and makes the background thread exit. The
+    /// client's state becomes `connection`, which must be a final state. If the client had already ended, it keeps its
+    /// earlier state.
     pub(super) fn end(&self, connection: ConnectionState) {
         let mut state = self.state();
         if state.connection.is_alive() {

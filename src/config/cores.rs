@@ -1,9 +1,9 @@
 //! Assignment of threads to cores.
 //!
-//! With more than four cores, the replica thread and the log thread each get their own core. With three or four cores
-//! they share one, because separate cores would leave too few for the shards. Each remaining core runs a shard. The
-//! replica and the log get the first cores, so a larger machine has the same layout as a smaller one, with more shards
-//! added.
+//! With more than four cores, the replica thread and the log thread each get their own core. With three or four cores,
+//! the two threads share a core, so that enough cores remain for the shards. In both cases they take the first cores,
+//! and each remaining core runs a shard. A larger machine therefore has the same layout as a smaller one, plus more
+//! shards.
 //!
 //! If a single core handles all interrupts of the log's disk, that core is moved to the front of the core list, and the
 //! log thread runs on it. This avoids a cross-core wake-up when a disk operation completes (see `rt/interrupts.rs`). On
@@ -37,10 +37,12 @@ pub const SHARDS_MAX: usize = 256;
 /// threads also sleep at once by default, instead of polling for work.
 const SHARED_CORES_MAX: usize = 4;
 
-/// Default time, in microseconds, that a replica or log thread on a dedicated core polls for work (spins) before it
-/// sleeps. The default is close to the cost of waking a thread on another core, which is 5 to 40 us. If work arrives
-/// during the spin, that cost is saved. If work arrives later, the thread pays for both the spin and the wake-up, which
-/// is about twice the cost of sleeping at once.
+/// How long a thread polls for work (spins) by default before it sleeps, in microseconds. This applies to a replica or
+/// log thread that has its own core.
+///
+/// The value is close to the cost of waking a thread on another core, which is 5 to 40 us. Work that arrives during the
+/// spin needs no wake-up. Work that arrives later costs both the spin and a wake-up. So the worst case costs only about
+/// twice as much as not spinning.
 pub const SPIN_US_DEFAULT: u32 = 50;
 
 /// Maximum spin time in microseconds. Longer spins would keep a core busy on an idle server.
@@ -170,8 +172,8 @@ impl Cores {
             None => logs,
         };
         let free: Vec<_> = preferred.iter().copied().filter(|&core| core != replica && core != log).collect();
-        // Spread the shards over all cores in two cases: the replica and the log thread leave no core free, or several
-        // shards must run with only two cores available.
+        // The shards normally use only the cores that the replica and the log thread leave free. They use all cores if
+        // none is free. They also do so if several shards are configured on just two cores.
         let is_crowded = free.is_empty() || available.len() == 2 && settings.shards.is_some_and(|shards| shards > 1);
         let mut count = free.len().max(1);
         let mut pool = if is_crowded { preferred } else { free };

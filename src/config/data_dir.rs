@@ -107,10 +107,11 @@ pub fn take_initialize(data_dir: &Path) -> Result<bool, ConfigError> {
     }
 }
 
-/// Checks that a member without data may vote. It may vote if the operator has created the `initialize` file
-/// ([`take_initialize`]), or if `db.autocreate` is true (the default). If neither is the case, the member is assumed to
-/// have lost its data. Its vote could then elect a leader that lacks acknowledged writes (ZOOKEEPER-2325). Call this
-/// after [`prepare`].
+/// Fails if this member may have lost its data, because its vote could elect a leader that lacks acknowledged writes
+/// (ZOOKEEPER-2325). Call this after [`prepare`].
+///
+/// A member without data is assumed to have lost it, with two exceptions. The check passes if the operator has created
+/// the `initialize` file ([`take_initialize`]). It also passes if `db.autocreate` is true, which is the default.
 ///
 /// Apache's server would let such a member wait for the others to elect a leader, and then sync from that leader. This
 /// server instead refuses to start, and leaves the decision to the operator.
@@ -136,18 +137,21 @@ pub fn check_voter(
     .at(Some(Location::File(folder(data_dir)))))
 }
 
-/// Checks that the log still exists, if there ever was one. An unmounted `dataLogDir` looks like an empty folder. A
-/// server that started with that folder would fall back to its newest snapshot or to an empty tree. It could then vote
-/// for an equally outdated peer.
+/// Checks that the transaction log has not disappeared. For example, an unmounted `dataLogDir` looks like an empty
+/// folder. Without this check, the server would start from its newest snapshot or from an empty tree, and so lose
+/// writes. It could then help to elect a leader that also lacks those writes.
 ///
-/// A log in use always has at least one segment. Purging keeps the active segment, and replacing or truncating the log
-/// creates the new segment before removing the old ones. So if there are snapshots but no log, either the snapshots
-/// were copied by hand or the log is lost. The operator must confirm that the server may start anyway
-/// ([`take_initialize`]). Call this after [`prepare`].
+/// If there are snapshots but no log segment, either the log is lost or the snapshots were copied by hand. The operator
+/// must then confirm that the server may start anyway ([`take_initialize`]).
 ///
-/// Returns true if the log is missing and the operator has confirmed the start with the `initialize` file. The caller
-/// must then not treat the member as new, although that file normally marks an empty server as new. The member may have
-/// lost writes together with its log.
+/// Normal operation always leaves at least one segment. A purge keeps the active segment. Replacing or truncating the
+/// log creates the new segment before it removes the old ones.
+///
+/// Call this function after [`prepare`].
+///
+/// Returns true if the log is missing, but the operator has allowed the start by creating the `initialize` file.
+/// Normally, that file marks an empty server as a new member. Here the caller must not treat the member as new, because
+/// it may have lost writes with its log.
 pub fn check_log(data_dir: &Path, data_log_dir: &Path, is_marked: bool) -> Result<bool, ConfigError> {
     let expected = folder(data_dir).join(LOG_EXPECTED);
     // This check also accepts a log segment that is in `dataDir` by mistake. The server detects that mistake later,
@@ -155,8 +159,9 @@ pub fn check_log(data_dir: &Path, data_log_dir: &Path, is_marked: bool) -> Resul
     if has_segment(data_log_dir) || has_segment(data_dir) {
         return Ok(false);
     }
-    // If the server crashes while it replaces an empty log with a leader's snapshot, no segment may remain. Nothing is
-    // lost in that case. The log folder then still contains other files, whereas an unmounted folder is empty.
+    // If the server crashes while it replaces an empty log with a leader's snapshot, no segment may remain. The log was
+    // empty, so nothing is lost and the server may start. We recognize this case by the snapshot's `.install` file. We
+    // also require some file in the log folder, because an empty folder could mean that `dataLogDir` is not mounted.
     let is_replaced = names(data_dir).iter().any(|name| installed_zxid(name).is_some());
     if is_replaced && !names(data_log_dir).is_empty() {
         return Ok(false);
@@ -180,9 +185,9 @@ pub fn check_log(data_dir: &Path, data_log_dir: &Path, is_marked: bool) -> Resul
     .at(Some(Location::File(folder(data_log_dir)))))
 }
 
-/// Creates the marker file `has-log` next to the snapshots, which tells [`check_log`] at later starts that a log must
-/// exist. Call this after the log is created, so that the marker never refers to a log that did not exist. A failure is
-/// only logged.
+/// Creates the marker file `has-log` next to the snapshots. At later starts, the marker tells [`check_log`] that a log
+/// must exist. So call this function only after the log has been created. If the marker cannot be written, the function
+/// only logs a warning.
 pub fn expect_log(data_dir: &Path, data_log_dir: &Path) {
     let expected = folder(data_dir).join(LOG_EXPECTED);
     if has_segment(data_log_dir)

@@ -62,14 +62,16 @@ fn shown(key: &str, value: &str) -> Shown {
         FAMILIES.contains(&family) && (number.parse::<u64>().is_ok() || family == "authProvider")
     });
     if !is_numbered && key != "superUser" && !keys::known_keys().any(|known| known == key) {
-        // A key that only matches a pattern such as `ssl.*` may hold anything, so show its name but not its value.
+        // This key is not known by name. If it matches a known pattern such as `ssl.*`, show its name. Always hide its
+        // value, which could be a secret.
         let is_in_pattern = !matches!(keys::effect(key), Effect::Acts | Effect::None(NoticeKind::Unknown));
         let is_name = key.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
         return if is_in_pattern && is_name { Shown::Key } else { Shown::Nothing };
     }
     let key = key.to_ascii_lowercase();
-    // Hide values that may include a secret by accident. After a `#`, the operator may have written a comment, which
-    // the properties syntax keeps as part of the value. A `=` suggests that two settings are on one line.
+    // Hide a value that contains `#` or `=`, because it may include a secret by accident. A `#` may start what the
+    // operator meant as a comment, but the properties syntax keeps that text in the value. A `=` suggests that a second
+    // setting is on the same line.
     let has_more = value.contains(['#', '=']);
     if has_more || SECRET_ENDINGS.iter().any(|end| key.ends_with(end)) { Shown::Key } else { Shown::KeyAndValue }
 }

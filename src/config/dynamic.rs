@@ -8,23 +8,25 @@
 //! | `zoo.cfg.dynamic.next` | a newer proposed configuration with its version; removed when it is committed |
 //! | `zoo.cfg.bak` | a copy of zoo.cfg, made at every start as long as zoo.cfg itself lists the members |
 //!
-//! zoo.cfg is rewritten when the first reconfiguration is committed. The `server.N` lines and the other membership
-//! lines are removed. The client port is removed too, if this server's `server.N` line includes a client address. All
-//! other lines are kept, including comments, which differs from Apache's behavior. Each file is written under a
-//! temporary name, synced and renamed. Sources: `QuorumPeerConfig.writeDynamicConfig`, `editStaticConfig`,
-//! `backupOldConfig`.
+//! The server rewrites zoo.cfg when the first reconfiguration is committed. It removes the `server.N` lines and the
+//! other membership lines. If its own `server.N` line includes a client address, it also removes the client port. It
+//! keeps all other lines and, unlike Apache, also the comments.
+//!
+//! Each file is written under a temporary name, synced and renamed. The corresponding code in Apache is
+//! `QuorumPeerConfig.writeDynamicConfig`, `editStaticConfig` and `backupOldConfig`.
 //!
 //! # Where zoo.cfg cannot be changed
 //!
 //! In containers, zoo.cfg is often in a read-only folder. Both dynamic files then go to `dataDir`, under the same
 //! names. At startup the server compares the configurations next to zoo.cfg and in `dataDir`, and uses the newer one.
 //!
-//! If zoo.cfg is a symbolic link, its target may be replaced at any time, as with a Kubernetes ConfigMap. So in that
-//! case `dataDir` always gets a copy of the committed configuration.
+//! If zoo.cfg is a symbolic link, the server always saves a copy of the committed configuration in `dataDir`. The
+//! reason is that the link's target may be replaced at any time. Kubernetes does this when it updates a ConfigMap.
 //!
-//! A data volume can be copied to other machines, and servers that start from the copy must not connect to the original
-//! ensemble. So each dynamic file in `dataDir` records the members that zoo.cfg listed when the file was written
-//! ([`IN_ZOO_CFG`]). The file is ignored if zoo.cfg now lists other addresses.
+//! A server that starts from a copy of a data volume on another machine must not connect to the original ensemble. To
+//! detect such a copy, each dynamic file in `dataDir` contains two member lists. One is the saved configuration, and
+//! the other is what zoo.cfg listed when the file was written ([`IN_ZOO_CFG`]). At startup, the server ignores the file
+//! if the addresses in the current zoo.cfg match neither list.
 //!
 //! # A crash between two operations
 //!
@@ -67,11 +69,12 @@ impl ConfigFiles {
     }
 }
 
-/// Prefix of a comment line in a dynamic file. The comment preserves this server's own `server.N` line while the server
-/// is not in the configuration.
+/// Prefix of the comment line that stores this server's own `server.N` line in a dynamic file. A server that is not in
+/// the configuration still needs the addresses in that line to start.
 const NOT_A_MEMBER: &str = "# not a member: ";
 
-/// Prefix of the comment lines in a dynamic file that record which members zoo.cfg listed when the file was written.
+/// Prefix of a comment line in a dynamic file. These comments preserve the `server.N` lines that zoo.cfg contained when
+/// the dynamic file was written.
 const IN_ZOO_CFG: &str = "# in zoo.cfg: ";
 
 /// Base name of the dynamic files if the server has no zoo.cfg.
@@ -85,8 +88,9 @@ pub(super) struct DynamicFiles {
     /// The base path of the dynamic files in `dataDir`, for example `<dataDir>/zoo.cfg`. Each file's path is this path
     /// plus a suffix.
     in_data_dir: PathBuf,
-    /// The `server.N` lines of zoo.cfg, formatted as comments. They are appended to each dynamic file in `dataDir`, so
-    /// that `is_foreign` can recognize a volume that was copied from another machine.
+    /// The `server.N` lines of zoo.cfg, formatted as comments and appended to each dynamic file in `dataDir`.
+    /// `is_foreign` later compares them with the current zoo.cfg, to detect a `dataDir` that was copied from another
+    /// machine.
     comments: String,
     saved: Mutex<Saved>,
 }
@@ -107,8 +111,8 @@ fn beside(static_file: &Path, suffix: &str) -> PathBuf {
     name.into()
 }
 
-/// Returns the path that zoo.cfg would have in `dataDir`, for example `/data/zoo.cfg`. If the dynamic files cannot be
-/// written next to the real zoo.cfg, their paths are derived from the returned path, as in
+/// Returns the base path for dynamic configuration files that cannot be written next to zoo.cfg. The base path is
+/// `dataDir` plus the file name of zoo.cfg, for example `/data/zoo.cfg`. The caller appends a suffix to it, as in
 /// `/data/zoo.cfg.dynamic.next`.
 pub(super) fn in_data_dir(data_dir: &Path, static_file: Option<&Path>) -> PathBuf {
     data_dir.join(static_file.and_then(Path::file_name).unwrap_or_else(|| NAME_DEFAULT.as_ref()))
@@ -141,8 +145,8 @@ pub(super) fn is_foreign(file: &Path, my_id: ServerId, in_zoo_cfg: &Membership) 
     has_moved(&before.join("\n")) && has_moved(&text)
 }
 
-/// Returns the key and value of this server's own `server.N` line, read from the `# not a member:` comment in a dynamic
-/// file. The file has this comment only if its configuration does not include this server.
+/// Returns the key and value of this server's own `server.N` line, if the dynamic file stores that line in a comment.
+/// The file has such a comment (`# not a member:`) only while this server is not part of the configuration.
 pub(super) fn own_line(file: &Path) -> Option<(String, String)> {
     let bytes = fs::read(file).ok()?;
     let text = String::from_utf8_lossy(&bytes);
@@ -242,9 +246,11 @@ impl DynamicFiles {
         Ok(())
     }
 
-    /// Calls `save` to write next to zoo.cfg, and returns `Ok(None)` if that succeeds. Otherwise calls `save` again to
-    /// write in `dataDir`, and returns the reason for the first failure as `Ok(Some(reason))`. The second argument of
-    /// `save` is true only in the first call, which may change zoo.cfg.
+    /// Uses `save` to write next to zoo.cfg, and falls back to `dataDir` if that fails. Returns `Ok(None)` if the first
+    /// attempt succeeded. Returns `Ok(Some(reason))` after a fallback, where `reason` explains why the fallback was
+    /// needed.
+    ///
+    /// The second argument of `save` says whether `save` may change zoo.cfg. It is true only for the first attempt.
     fn save_somewhere(&self, save: impl Fn(&Path, bool) -> Result<(), String>) -> Result<Option<String>, String> {
         let reason = match self.static_file.as_deref().map(|zoo_cfg| save(zoo_cfg, true)) {
             Some(Ok(())) => return Ok(None),
@@ -259,8 +265,8 @@ impl DynamicFiles {
 impl ConfigStore for DynamicFiles {
     fn save(&self, committed: &Membership, last_seen: Option<&Membership>) -> Result<(), String> {
         let mut saved = self.saved.lock().unwrap_or_else(PoisonError::into_inner);
-        // Save the proposed configuration before the committed one. After a crash between the two writes, the next
-        // start then still knows both configurations.
+        // Save the proposed configuration (`last_seen`) before the committed one. If the server crashes between the two
+        // writes, it then still knows both configurations when it restarts.
         let version = last_seen.map(|last_seen| last_seen.version);
         if let Some(last_seen) = last_seen
             && version != saved.last_seen

@@ -38,8 +38,8 @@ pub struct HttpConfig {
     pub exports_process: bool,
     /// The URL path of the admin commands (`admin.commandURL`), with a leading slash and no trailing slash.
     pub command_path: String,
-    /// `admin.console.*`: the features that the web console allows, and the addresses at which the console queries the
-    /// status of the members.
+    /// `admin.console.*`: the settings of the web console. They say which features are enabled, and at which address
+    /// the console asks each member for its status.
     pub console: Policy,
     /// `admin.idleTimeout`: an HTTP connection that transfers nothing for this long is closed.
     pub idle_timeout: Duration,

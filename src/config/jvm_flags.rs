@@ -1,8 +1,9 @@
 //! System properties in JVM flags (`SERVER_JVMFLAGS`, `JVMFLAGS`). Operators of Apache's server use them for settings
 //! that zoo.cfg does not accept.
 //!
-//! `-Dzookeeper.KEY=VALUE` is equivalent to `KEY=VALUE` in zoo.cfg, unless Apache's server reads that key only from
-//! zoo.cfg. A few properties without the `zookeeper.` prefix are recognized too. All other flags are ignored.
+//! The flag `-Dzookeeper.KEY=VALUE` has the same effect as `KEY=VALUE` in zoo.cfg. This does not apply to keys such as
+//! `dataDir`, which Apache's server reads only from zoo.cfg. A few properties without the `zookeeper.` prefix are
+//! recognized too. All other flags are ignored.
 //!
 //! `SERVER_JVMFLAGS` and `JVMFLAGS` are read from the environment and from the scripts next to zoo.cfg ([`env_file`]).
 
@@ -133,9 +134,11 @@ impl Flags {
         settings(&self.all).map(|(flag, key, value)| (key, value, self.place(flag)))
     }
 
-    /// Looks for flags in the scripts that turn on one of the `PROTECTIONS`. Fails if only a shell could tell whether
-    /// such a flag applies, for example because it is inside an `if`. Without this check, the server could miss the
-    /// flag and run unprotected. Keys for which `is_set` returns true already have a value, and are not checked.
+    /// Fails if a script may turn on one of the `PROTECTIONS`, but this server cannot tell for sure. For example, the
+    /// flag may be inside an `if`, which only a shell can evaluate. Without this check, the server could miss the flag
+    /// and run unprotected.
+    ///
+    /// `is_set` tells whether a key already has a value. Such keys are not checked.
     pub(super) fn check_protections(&self, is_set: impl Fn(&str) -> bool) -> Result<(), ConfigError> {
         for (key, off) in PROTECTIONS.iter().filter(|(key, _)| !is_set(key)) {
             let flag = format!("-Dzookeeper.{key}=");

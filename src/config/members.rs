@@ -33,9 +33,9 @@ pub(super) struct MemberLines {
 pub(super) struct Own {
     pub(super) member: Member,
     pub(super) line: MemberLine,
-    /// Whether `clientPort` in zoo.cfg overrides the client address in `line`. It does if the committed configuration
-    /// does not list this server, for example while the server is joining. zoo.cfg is updated only when a configuration
-    /// is committed. Until then, `clientPort` may legitimately differ from the address in `line`.
+    /// Whether `clientPort` in zoo.cfg overrides the client address in `line`. This is true while the committed
+    /// configuration does not list this server, for example while the server is joining. The two values may then differ
+    /// without being a mistake, because zoo.cfg is updated only when a configuration is committed.
     pub(super) defers_to_client_port: bool,
 }
 
@@ -117,9 +117,9 @@ impl MemberLines {
         self.is_in_data_dir
     }
 
-    /// Returns the files in which the members are saved after a reconfiguration. If the command line lists members, the
-    /// server saves them in `dataDir` and leaves zoo.cfg unchanged. A rewritten zoo.cfg would contradict the command
-    /// line at the next start.
+    /// Returns the files in which the server saves the member list after a reconfiguration. If the command line lists
+    /// members, the server leaves zoo.cfg unchanged and saves the list in `dataDir` instead. The reason is that a
+    /// rewritten zoo.cfg would contradict the command line at the next start.
     pub(super) fn files(&self, settings: &mut Settings, zoo_cfg: Option<&Path>) -> ConfigFiles {
         match (zoo_cfg.map(Path::to_owned), settings.text("dynamicConfigFile")) {
             (Some(file), None) if !self.is_said_elsewhere => ConfigFiles::Static(file),
@@ -185,9 +185,9 @@ fn of_dynamic_file(file: &Path, version: Option<i64>) -> Result<Vec<MemberLine>,
     Ok(lines)
 }
 
-/// Returns the newest usable dynamic configuration file in `dataDir`. Only files with a version above `version`, the
-/// configuration version of zoo.cfg, are considered. If one of these files has to be ignored, a notice is added to
-/// `settings`.
+/// Returns the newest usable dynamic configuration file in `dataDir`. The file must be newer than `version`, which is
+/// the configuration version of zoo.cfg. A newer file can still be unusable, for example because reconfiguration is
+/// disabled. This function then adds a notice to `settings`.
 fn saved_in_data_dir(
     settings: &mut Settings,
     in_data_dir: &Path,
@@ -221,10 +221,12 @@ fn saved_in_data_dir(
 
 /// Returns the newest proposed configuration, if it is newer than the committed one.
 ///
-/// Before ZOOKEEPER-3829, Apache's servers wrote a proposed configuration to a file at the start of an epoch, even
-/// without `reconfigEnabled`. They did not remove that file. Such a leftover file does not come from a reconfiguration,
-/// so it changes no members. Its version identifies it: the version is a zxid with counter 0. This function ignores a
-/// leftover file only if the committed configuration has no version.
+/// Old Apache servers can leave behind a `.dynamic.next` file that does not come from a reconfiguration. Before
+/// ZOOKEEPER-3829, they wrote this file at the start of an epoch, even without `reconfigEnabled`, and never removed it.
+/// Such a leftover file changes no members. It can be recognized by its version, which is a zxid with counter 0.
+///
+/// If the committed configuration has no version, this function ignores a leftover file. Otherwise it treats the file
+/// like any other proposed configuration.
 fn proposed<'a>(
     committed: &[MemberLine],
     places: impl Iterator<Item = &'a Path>,

@@ -1,8 +1,8 @@
 //! Java's Properties syntax, in which every zoo.cfg is written.
 //!
-//! A file is a sequence of natural lines, which is Java's term for physical lines. A trailing backslash joins a line to
-//! the next, whose leading whitespace is dropped. A joined line has a key, a separator and a value. The separator is
-//! whitespace, or one `=` or `:` with optional whitespace. The value includes trailing whitespace.
+//! Each entry is one line with a key, a separator and a value. The separator is either whitespace, or one `=` or `:`
+//! with optional whitespace around it. The value keeps its trailing whitespace. A backslash at the end of a line
+//! continues the entry on the next line. The leading whitespace of that next line is dropped.
 //!
 //! A leading `#` or `!` starts a comment. A trailing backslash does not continue a comment on the next line. `\t`,
 //! `\n`, `\r`, `\f` and `\uXXXX` are escapes, and any other escaped character stands for itself. The encoding is
@@ -32,7 +32,7 @@ pub struct MalformedEscape {
     pub line: usize,
 }
 
-/// All entries in the order of the file, repeated keys included (Java keeps the last of them).
+/// Returns all entries in file order. A repeated key yields several entries, whereas Java keeps only the last one.
 pub fn parse(bytes: &[u8]) -> Result<Vec<Entry>, MalformedEscape> {
     let mut entries = Vec::new();
     let mut lines = LogicalLines { bytes, position: 0, line: 1, last_line: 1 };
@@ -68,8 +68,8 @@ impl<'a> LogicalLines<'a> {
             let (natural, ended) = self.natural_line()?;
             self.last_line = self.line - usize::from(ended);
             let natural = trim_start(natural);
-            // As in Java, skip blank lines and comments until the entry has some text. A line that contains only `\`
-            // adds no text, so blank lines and comments after it are skipped too.
+            // As in Java, skip blank lines and comments as long as `text` is empty. `text` is still empty after a first
+            // line that contains only `\`, so the skipping continues after such a line.
             if text.is_empty() {
                 begin = self.line - usize::from(ended);
                 if natural.is_empty() || natural[0] == b'#' || natural[0] == b'!' {
@@ -83,8 +83,8 @@ impl<'a> LogicalLines<'a> {
             }
             text.extend_from_slice(&natural[..natural.len() - 1]);
             if self.position == self.bytes.len() {
-                // If the last line holds only a backslash, Java produces an empty entry, unless that line ends in
-                // `\r\n`.
+                // Java produces an empty entry for a last line that holds only a backslash. The exception is a line
+                // that ends in `\r\n`.
                 return (!text.is_empty() || !self.bytes.ends_with(b"\r\n")).then_some((text, begin));
             }
         }

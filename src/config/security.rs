@@ -304,9 +304,9 @@ pub(super) struct Handshake<'a> {
     pub(super) suites: Option<&'a [String]>,
 }
 
-/// Loads the key store and trust store of a TLS port. Two arguments are only used in error messages: `by` is the
-/// setting that enables TLS, and `without_certificates` is the configuration line that would disable client
-/// certificates.
+/// Loads the key store and trust store of a TLS port. The arguments `by` and `without_certificates` are used only in
+/// error messages. `by` is the setting that enables TLS. `without_certificates` is the configuration line that the
+/// operator could use to turn off client certificates.
 pub(super) fn acceptor(
     settings: &mut Settings,
     by: &Setting,

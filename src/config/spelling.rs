@@ -5,8 +5,8 @@ use super::keys::known_keys;
 /// Keys with a numeric suffix.
 const NUMBERED: &[&str] = &["server", "authProvider", "superUser", "group", "weight"];
 
-/// Returns the known key that is closest to `key`, if the two differ only in letter case, by a missing prefix or by a
-/// few letters.
+/// Returns the known key that the operator probably meant by `key`. A key still matches if it has the wrong letter
+/// case, lacks its prefix, or has a few wrong letters.
 pub(super) fn nearest(key: &str) -> Option<String> {
     if let Some((family, number)) = key.rsplit_once('.')
         && !number.is_empty()

@@ -19,7 +19,8 @@
 //!   counts as reachable until the connection manager reports otherwise. The server decides only after handling all
 //!   received messages ([`Election::turn_ended`]). The reason is that after a partition, votes of several rounds arrive
 //!   together, and the first ones are stale.
-//! - Votes that change nothing do not extend `finalizeWait`. Their senders receive the outcome when the wait ends.
+//! - A vote that does not change this server's proposal does not restart `finalizeWait`. The vote's sender learns the
+//!   election's result when that wait ends.
 //! - A peer that votes for a worse candidate in this round is sent our vote once more. It may have started looking
 //!   after our vote arrived, and would otherwise wait `minNotificationInterval` (200 ms) for it.
 //! - The round number keeps growing across configuration changes (Apache restarts at 0).
@@ -43,8 +44,8 @@ use crate::wire::election::{NOTIFICATION_VERSION, Notification, ServerState};
 /// Maximum number of queued messages. It exceeds the number of members, so only unknown peers can fill the queue.
 const SENDS_MAX: usize = 1024;
 
-/// If a peer reports a leader that this server cannot join yet, this server resends its vote within this time. The
-/// replies show whether that leader has gained a quorum.
+/// The longest wait before this server resends its vote, after it has heard of a leader that it cannot join yet. The
+/// replies to the vote show whether that leader has gained a quorum in the meantime.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
 /// The zxid that a server sends when its vote must not count. Such a server supports no candidate, and can only join an
@@ -124,8 +125,9 @@ pub enum ElectionAction {
     /// A notification carried a newer configuration, which is now active. The caller must save it
     /// (`QuorumPeer.processReconfig`).
     MembershipSeen(Arc<Membership>),
-    /// This server leads, but a voter is still looking for a leader. This server should step down if it has waited for
-    /// its quorum longer than `leader.maxTimeToWaitForEpoch` (`Leader.reportLookingSid`, ZOOKEEPER-3109).
+    /// Reports that a voter is still looking for a leader, although this server has won the election. This server
+    /// should step down if it has waited longer than `leader.maxTimeToWaitForEpoch` for a quorum of followers
+    /// (`Leader.reportLookingSid`, ZOOKEEPER-3109).
     VoterLooking(ServerId),
 }
 
@@ -173,10 +175,11 @@ pub struct Election {
     /// The peers that voted for a worse candidate and were therefore sent this server's proposal again. Each peer gets
     /// only one such reminder. Otherwise two servers with different configurations would remind each other forever.
     reminded: BTreeSet<ServerId>,
-    /// The peers that are in an older round and have already been sent this server's proposal. The value is the peer's
-    /// round at that time. A peer gets the proposal only once per round. Without this limit, two servers could answer
-    /// each other forever. That is because a peer that does not know this server as a voter replies to every vote, but
-    /// never leaves its old round.
+    /// The peers that voted in an older round and got this server's proposal in reply. The value is the round of the
+    /// peer's vote. This server replies only once for each such round, to avoid an endless exchange.
+    ///
+    /// Suppose that a peer does not know this server as a voter. That peer answers every proposal with its own vote,
+    /// but never leaves its old round. Without the limit, each of these votes would trigger another reply.
     told: BTreeMap<ServerId, i64>,
     /// Servers that the connection manager reported as unreachable.
     unreachable: BTreeSet<ServerId>,
@@ -294,8 +297,8 @@ impl Election {
         self.told.remove(&peer);
         if self.state == Some(ServerState::Looking) && self.voters.contains(&peer) && peer != self.options.my_id {
             self.send(peer);
-            // The peer is reachable again and may propose a better candidate. So reconsider whether `finalizeWait` can
-            // be skipped.
+            // Check again whether the election may skip `finalizeWait`. This peer is now reachable, and it may propose
+            // a better candidate.
             self.evaluate(now);
         }
     }
@@ -360,8 +363,8 @@ impl Election {
             let is_rejected =
                 self.voters.contains(&self.proposal.leader) && !self.membership.is_participant(self.proposal.leader);
             if is_rejected {
-                // Our candidate is a voter in the proposed configuration, but not in the committed one. Some voters
-                // reject such a candidate, so start a new round.
+                // The candidate that this server supports is a voter only in the proposed configuration, not in the
+                // committed one. Some voters reject such a candidate, so this round may never end. Start a new one.
                 self.begin_round(now);
             }
             self.interval_ms = interval_ms;
@@ -446,10 +449,10 @@ impl Election {
         restarts
     }
 
-    /// Whether this configuration's version is plausible, so that a single vote is enough to adopt the configuration.
-    /// Versions are zxids and never decrease. If this server adopted a version far beyond the current epoch, every real
-    /// reconfiguration would look older and be ignored. A server without a history accepts any version, because it may
-    /// join any ensemble.
+    /// Whether the version of `membership` is plausible, so that this server may adopt the configuration from a single
+    /// vote. A version is a zxid, and it is implausible if its epoch is far beyond this server's epoch. After adopting
+    /// such a version, the server would ignore every real reconfiguration as outdated. A server without a history
+    /// accepts any version, because it may join any ensemble.
     fn is_version_in_reach(&self, membership: &Membership) -> bool {
         let own = u32::try_from(self.own.peer_epoch).unwrap_or(0);
         own == 0 || Zxid(membership.version).epoch().is_in_reach_of(Epoch(own))
@@ -497,8 +500,10 @@ impl Election {
         self.tell_all(now);
     }
 
-    /// Sends this server's vote to all other voters, and counts it locally (`sendNotifications`). A vote with the zxid
-    /// `LOST` is not counted. A server that may have lost its data sends such a vote only to make the others reply.
+    /// Sends this server's vote to all other voters, and counts it locally (`sendNotifications`).
+    ///
+    /// If this server may have lost its data, it votes with the special zxid `LOST`. That vote is not counted. Its only
+    /// purpose is to make the other voters reply.
     fn tell_all(&mut self, now: Instant) {
         let my_id = self.options.my_id;
         for to in self.voters.iter().copied().filter(|to| *to != my_id).collect::<Vec<_>>() {
@@ -513,9 +518,9 @@ impl Election {
 
     /// Queues a notification to the server `to`, with this server's current vote.
     ///
-    /// If this server may have lost its data, it votes with the zxid `LOST` and needs the other servers to reply with
-    /// their votes. A looking peer always replies to a vote from an older round. So a `LOST` vote is sent with round 0,
-    /// which is older than every real round.
+    /// A vote with the zxid `LOST` is sent with round 0, to make the peers reply. This server sends such a vote when it
+    /// may have lost its data and needs to learn the peers' votes. Round 0 is older than every real round, and a
+    /// looking peer always replies to a vote from an older round.
     fn send(&mut self, to: ServerId) {
         let vote = self.vote();
         let notification = Notification {
@@ -558,10 +563,12 @@ impl Election {
         }
     }
 
-    /// Counts the vote of a server that is an observer in the committed configuration, but a voter in the proposed one.
-    /// The observer stops looking as soon as it receives a candidate's own vote, so its last notification may have the
-    /// state `Observing`. Ignoring that notification would cause a deadlock (seed 947 of the simulator). The candidate
-    /// would wait for the observer's vote, and the observer would wait for the candidate to lead.
+    /// Counts the vote of an observer that the proposed configuration turns into a voter.
+    ///
+    /// An observer leaves the election as soon as it receives a vote in which the sender names itself as candidate. The
+    /// observer's last notification may therefore have the state `Observing`, and must still count as a vote.
+    /// Otherwise, the candidate would wait for the observer's vote, while the observer waits for the candidate to lead.
+    /// Seed 947 of the simulator found this deadlock.
     ///
     /// An `Observing` notification from a voter of the committed configuration is ignored.
     fn count_observing(&mut self, now: Instant, from: ServerId, vote: Vote) {
@@ -571,10 +578,11 @@ impl Election {
         }
     }
 
-    /// Switches to a later election round. Called when a vote from that round names no candidate. The sender of such a
-    /// vote is being added by a reconfiguration, and cannot vote for itself until that reconfiguration is committed. It
-    /// may therefore need this server's vote to find a candidate. If this server stayed in its own round, each server
-    /// would wait forever for the other to switch rounds.
+    /// Switches to the later election round of a peer whose vote names no candidate.
+    ///
+    /// Such a peer is being added by a reconfiguration. It cannot vote for itself until that reconfiguration is
+    /// committed, so it may need this server's vote to find a candidate. But votes count only within the same round.
+    /// Without the switch, each server would wait forever for the other to change rounds.
     fn join_later_round(&mut self, now: Instant, round: i64) {
         if round > self.round && self.final_at.is_none() {
             self.round = round;
@@ -603,8 +611,8 @@ impl Election {
             self.votes.insert(from, vote);
             self.propose(now, if better { candidate } else { initial });
         } else if vote.election_epoch < self.round {
-            // The sender is in an older round and needs to learn ours. But an Apache server drops a vote without a
-            // candidate. So if we have no candidate, adopt the sender's.
+            // The sender is in an older round, and learns the current round from our vote. But an Apache server ignores
+            // a vote that names no candidate. So if we have no candidate yet, adopt the sender's.
             if self.voters.contains(&self.options.my_id) && !self.voters.contains(&self.proposal.leader) {
                 self.propose(now, self.answer_candidate(vote));
             }
@@ -622,25 +630,25 @@ impl Election {
         }
     }
 
-    /// Whether `candidate` should replace `proposal`. Normally the better vote wins. But if the leader that `proposal`
-    /// names is not a voter, any candidate with voting weight replaces `proposal`.
+    /// Whether the vote `candidate` should replace the vote `proposal`. Normally the better vote wins. The exception is
+    /// a `proposal` for a server that is not a voter. It loses to a vote for any server that has voting weight.
     fn is_improvement(&self, candidate: &Vote, proposal: &Vote) -> bool {
         let has_none = !self.voters.contains(&proposal.leader) && self.membership.weight(candidate.leader) != 0;
         has_none || candidate.is_better_than(proposal, &self.membership)
     }
 
     /// Returns the candidate that this server considers after receiving `vote`. Normally that is the candidate named in
-    /// `vote`. This server may name itself instead, but only if both of the following conditions hold. First, this
-    /// server is a voter in the proposed configuration but not in the committed one. Second, its history is newer than
-    /// the history of the candidate in `vote`.
+    /// `vote`. The exception applies if this server is a new voter: a voter in the proposed configuration, but not yet
+    /// in the committed one. This server may then name itself, if its history is newer than the history of the
+    /// candidate in `vote`.
     ///
-    /// A server that is a voter only in the proposed configuration begins without a candidate, as in Apache's
-    /// `getInitId`. But suppose that this server logged the reconfiguration record, and the leader that proposed it
-    /// lost the record. This server's history is then newer than that of every candidate. If the quorum needs this
-    /// server, no candidate can establish an epoch. So this server becomes a candidate itself.
+    /// This exception prevents a deadlock. Normally, such a new voter does not name itself, as in Apache's `getInitId`.
+    /// But suppose that it logged the reconfiguration record, and the old leader then lost that record. The new voter
+    /// now has a newer history than every candidate, so it cannot follow any of them. If the quorum needs the new
+    /// voter, no candidate can establish an epoch. The new voter must therefore become a candidate itself.
     ///
-    /// It does so only in every second round, because voters that do not know the proposed configuration reject it as a
-    /// candidate.
+    /// This server names itself only in every second election round, because voters that do not know the proposed
+    /// configuration reject it. In the other rounds it considers the candidate in `vote`, as usual.
     fn answer_candidate(&self, vote: Vote) -> Vote {
         let my_id = self.options.my_id;
         let is_next_voter = self.last_seen.as_deref().is_some_and(|next| next.is_participant(my_id))
@@ -670,8 +678,9 @@ impl Election {
     /// Counts the vote of a server that already has a leader (`receivedFollowingNotification`).
     fn count_established(&mut self, now: Instant, from: ServerId, vote: Vote) {
         if vote.election_epoch == self.round {
-            // Store the vote with notification format version 0, as Apache does. `agrees_with` then ignores the
-            // leader's epoch when it compares this vote with an established server's vote in a newer format.
+            // Like Apache, store the vote as if it had arrived in the old notification format (version 0).
+            // `agrees_with` then ignores the epoch when it compares this vote with a new-format vote from a server that
+            // already has a leader.
             self.votes.insert(from, Vote { version: 0, ..vote });
             let supporters = self.supporters(&self.votes, &vote);
             if self.is_following(&supporters) && self.leads_itself(&self.votes, &vote) {
@@ -717,17 +726,20 @@ impl Election {
         decides(&self.membership) && self.last_seen.as_deref().is_none_or(decides)
     }
 
-    /// Whether a leader has enough supporters for this server to join it. During a reconfiguration, a quorum of either
-    /// the old or the new configuration is enough. Requiring both quorums could deadlock, because one of them may be
-    /// incomplete until this server joins (seed 332 of the simulator). Joining is safe, because the leader itself still
+    /// Whether a leader has enough supporters for this server to join it.
+    ///
+    /// During a reconfiguration, the supporters need to form a quorum in only one configuration, the old or the new.
+    /// The other configuration may need this server to reach its quorum. If this server waited for both quorums, it
+    /// could therefore wait forever (seed 332 of the simulator). Joining early is safe, because the leader itself still
     /// needs both quorums.
     fn is_following(&self, supporters: &BTreeSet<ServerId>) -> bool {
         let decides = |membership: &Membership| membership.contains_quorum(supporters.iter().copied());
         decides(&self.membership) || self.last_seen.as_deref().is_some_and(decides)
     }
 
-    /// Computes [`Outcome::reported_epoch`]. It takes the lowest epoch that the supporters report, so that a single
-    /// server cannot make others accept a high epoch.
+    /// Computes [`Outcome::reported_epoch`]. Only the other servers in `supporters` that already have a leader count.
+    /// If they form a quorum, the result is the lowest epoch that they report, and otherwise it is 0. A single server
+    /// that claims too high an epoch therefore cannot raise the result.
     fn reported_epoch(&self, supporters: &BTreeSet<ServerId>) -> Epoch {
         let vote_of = |id: &ServerId| self.established.get(id).or_else(|| self.votes.get(id));
         let votes =
@@ -757,9 +769,9 @@ impl Election {
         (self.is_unproven, self.listening, self.pledge) = (false, None, None);
         let outcome = Outcome { leader: vote.leader, role, vote, supporters: supporters.clone(), reported_epoch };
         self.actions.push_back(ElectionAction::Elected(outcome));
-        // Send the outcome to all voters, so that peers that are still looking learn it. The outcome also becomes the
-        // message that is resent after a reconnect. Otherwise our last vote would be resent, and it might name a
-        // candidate that nobody follows.
+        // Send the outcome to all voters, so that those that are still looking learn who leads. There is a second
+        // reason: when a peer reconnects, we resend our last message to it. That message should be the outcome, because
+        // our last vote might name a candidate that nobody follows.
         for peer in self.voters.iter().copied().filter(|peer| *peer != self.options.my_id).collect::<Vec<_>>() {
             self.send(peer);
         }

@@ -50,10 +50,11 @@ impl Vote {
     ///
     /// During an election, both votes must have the same candidate, epoch, zxid and round.
     ///
-    /// If both servers already have a leader, only the leader and the epoch must match. The zxid and round are ignored,
-    /// because each server keeps the values of the election in which it joined (ZOOKEEPER-1805). The epoch is ignored
-    /// too if exactly one of the two votes has the old, unversioned notification format. That format cannot report the
-    /// epoch that the leader established (ZOOKEEPER-1732).
+    /// If both servers already have a leader, only the leader and the epoch must match. The zxid and round may differ,
+    /// because each server keeps them from the election in which it joined (ZOOKEEPER-1805).
+    ///
+    /// There is one exception: the old, unversioned notification format cannot report the epoch that the leader
+    /// established (ZOOKEEPER-1732). So if exactly one of the two votes has that format, only the leader must match.
     pub(super) fn agrees_with(&self, other: &Self) -> bool {
         if self.leader != other.leader {
             return false;

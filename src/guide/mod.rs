@@ -2,8 +2,9 @@
 //!
 //! Operators start with [`operating`] or [`migrating`]. Maintainers start with [`architecture`].
 
-// Each guide ends with link definitions that point to Markdown files, for readers of the repository. Markdown uses the
-// first definition of a link, so the definitions here redirect those links in rustdoc.
+// The `#[doc]` lines below make the links between guides work in rustdoc. Each guide defines its links at its end, but
+// those definitions point to Markdown files in the repository. The definitions here come first and therefore override
+// them.
 
 #[doc = "[configuration guide]: crate::guide::configuration"]
 #[doc = ""]

@@ -41,14 +41,16 @@ const ACCEPTS_AT_ONCE: u32 = 8;
 /// the amount of data that one TLS key encrypts.
 const REQUESTS_MAX: u32 = 1000;
 
-/// The pause before each TLS handshake. Handshakes are expensive. Without the pause, a flood of handshakes would keep
-/// the thread too busy to accept connections. With the pause, most connections in a flood are evicted before their
-/// handshake starts.
+/// The pause before each TLS handshake. It limits the rate of handshakes, which are expensive. Otherwise a flood of
+/// them would keep the thread too busy to accept connections. During a flood, most connections are evicted while they
+/// still wait for their handshake.
 const HANDSHAKE_PAUSE: Duration = Duration::from_millis(1);
 
-/// How many file descriptors HTTP connections must leave free. The transaction log needs this reserve, because the
-/// server stops if the log cannot open a file. ZooKeeper client connections must leave one third more descriptors free
-/// than HTTP connections. HTTP health checks can therefore still connect when ZooKeeper clients no longer can.
+/// The number of file descriptors that HTTP connections must leave free for the transaction log. The server stops if
+/// the log cannot open a file.
+///
+/// ZooKeeper client connections must leave a reserve too, and theirs is one third larger. When descriptors run short,
+/// ZooKeeper clients are therefore refused first, and HTTP health checks can still connect.
 fn files_reserved(files_max: u64) -> u64 {
     (files_max / 16 * 3).min(96)
 }
@@ -91,9 +93,9 @@ pub(super) async fn run(port: Port, context: Arc<Context>) {
     }
 }
 
-/// Returns the socket unchanged if enough file descriptors remain free (see `files_reserved`). If too few remain, this
-/// function closes another connection and tries to move the socket to the freed descriptor. It returns `None` if that
-/// attempt fails.
+/// Keeps a new socket from using one of the reserved file descriptors (see `files_reserved`). A socket outside the
+/// reserve is returned unchanged. Otherwise, this function closes another connection and tries to move the socket to
+/// the freed descriptor. It returns `None` if that attempt fails.
 async fn outside_reserve(socket: TcpStream, files_max: u64, connections: &mut Connections) -> Option<TcpStream> {
     // The kernel assigns the lowest free descriptor, so descriptor number n means that at least n files are open.
     let fits =

@@ -16,8 +16,8 @@ use super::exchange::{Body, Response, WithHeader, error_text};
 /// is admitted may take the total above this limit.
 const UNSENT_BYTES_MAX: usize = 32 << 20;
 
-/// A response up to this size is always sent, so that slow readers cannot block health checks and metrics. The total
-/// memory of such responses is bounded by the limit on the number of connections.
+/// Responses up to this size are exempt from `UNSENT_BYTES_MAX`. This way, slow readers of large responses cannot block
+/// health checks and metrics. The connection limit bounds the total memory of the exempt responses.
 const SMALL_BYTES_MAX: usize = 256 << 10;
 
 /// Counts the total bytes of all unsent large responses.

@@ -28,9 +28,9 @@ const GATHER_TIMEOUT: Duration = Duration::from_secs(10);
 /// replica's time.
 const PAUSE_FACTOR: u32 = 4;
 
-/// The longest pause between two status queries of the same kind. The pause grows with the previous query's duration,
-/// because the duration is an estimate of the query's cost. On a busy server the estimate is too high, because a query
-/// spends most of its time waiting. This limit keeps the pause short on such a server.
+/// The longest pause between two status queries of the same kind. The pause normally grows with the previous query's
+/// duration, so that expensive queries run less often. But on a busy server even a cheap query takes long, because it
+/// mostly waits. This limit keeps the pause short in that case.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// The longest pause after a query that lists connections, sessions or watches. Such a query can keep the shards busy
@@ -94,8 +94,8 @@ impl Context {
         self.inspector.lock().unwrap_or_else(PoisonError::into_inner).clone().ok_or(Unavailable::Starting)
     }
 
-    /// Collects the status that the four-letter command `word` needs, and passes it to `render`. The status is
-    /// collected after this call begins. `render` runs on a worker thread, so it may block or be slow.
+    /// Collects the status that the four-letter command `word` needs, and passes it to `render`. The status is always
+    /// fresh: it never dates from before this call. `render` runs on a worker thread, so it may block or be slow.
     ///
     /// Calls with the same `word` run one at a time, with a pause between them. This bounds their memory and CPU use.
     pub(super) async fn observe<T: Send + 'static>(
@@ -111,8 +111,9 @@ impl Context {
         let pause_max = if is_listing(word) { LISTING_PAUSE_MAX } else { PAUSE_MAX };
         let inspector = self.inspector()?;
         let (reply, answer) = tokio::sync::oneshot::channel();
-        // A separate task holds the queue's lock (`turn`). If this future held the lock, a client could release it
-        // early by disconnecting.
+        // A separate task does the work and holds the queue's lock (`turn`). This future must not hold the lock,
+        // because the future is dropped when its client disconnects. A disconnect would then release the lock early,
+        // and the next call would skip the pause.
         tokio::spawn(async move {
             let begun = clock::now();
             let gathering = timeout(GATHER_TIMEOUT, inspector.gather(word)).await;

@@ -34,12 +34,13 @@ pub struct Options {
 pub enum Access {
     /// Nobody may run the command, because its `admin.*.enabled` setting is `false`.
     Nobody,
-    /// Only the super user may run the command. This applies if the command's `admin.*.enabled` setting is absent. The
-    /// ACL of `/` is then ignored, because by default any client can change that ACL.
+    /// The command's `admin.*.enabled` setting is absent, so only the super user may run the command. Permissions in
+    /// the ACL of `/` grant no access here, because by default any client can change that ACL.
     #[default]
     SuperUser,
-    /// This variant applies if the command's `admin.*.enabled` setting is `true`. The super user may run the command,
-    /// and so may any identity that has all permissions in the ACL of `/`. An entry for `world:anyone` does not count.
+    /// The super user may run the command, and so may any identity with all permissions in the ACL of `/`. Permissions
+    /// granted to `world:anyone` do not count. This variant applies if the command's `admin.*.enabled` setting is
+    /// `true`.
     RootAcl,
 }
 

@@ -8,8 +8,9 @@ use crate::tree::Version;
 /// Restores a snapshot. The owner of the running server implements this trait, because a restore stops the server and
 /// starts it again, which only the owner can do.
 pub trait Restorer: Send + Sync {
-    /// Replaces the data with the Apache snapshot file in `body`, and returns its zxid. `current` is the tree that is
-    /// replaced. Blocks until the new data is durable and the server has started again. Calls must not overlap.
+    /// Replaces the server's data with the Apache snapshot file in `body`. `current` is the server's tree before the
+    /// restore. Blocks until the new data is durable and the server has started again, then returns the zxid of the new
+    /// data. Calls must not overlap.
     ///
     /// # Errors
     /// If the restore fails, returns a message for the operator.

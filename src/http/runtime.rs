@@ -154,8 +154,9 @@ fn bind(options: &Options) -> Result<Vec<(Interface, listener::StdListener, Tran
 fn run(runtime: Runtime, stopped: oneshot::Receiver<()>) {
     // Lower this thread's priority first, so that the worker threads inherit the low priority.
     limits::lower_priority();
-    // Start one worker now. Workers never exit, so Tokio always has at least one. Tokio panics if it has no worker and
-    // cannot start one, for example because of a limit on threads or address space.
+    // Start one worker now, to prevent a later panic. Starting a thread can fail, for example because of a limit on
+    // threads or address space. Tokio panics on such a failure only if it has no worker at all. Workers never exit, so
+    // starting one is enough.
     drop(runtime.spawn_blocking(|| ()));
     let _ = runtime.block_on(stopped);
     // Shutdown must not wait for a worker that formats a large response.

@@ -94,9 +94,9 @@ impl Histogram {
         self.buckets.add(&other.buckets).expect("histograms of equal bounds");
     }
 
-    /// Returns a histogram of the values added since `earlier`, which is an older copy of this histogram. The result's
-    /// minimum and maximum are only as exact as the buckets. If this histogram was reset after the copy was made, the
-    /// result has all its values.
+    /// Returns a histogram of the values added since `earlier`, which is an older copy of `self`. The result's minimum
+    /// and maximum are only as exact as the buckets. If `self` has been reset in the meantime, the function returns a
+    /// copy of `self`.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         let mut buckets = self.buckets.clone();
@@ -119,7 +119,8 @@ impl Histogram {
         &self.tally
     }
 
-    /// The latency at `quantile` (0 to 1) in microseconds, or 0 if empty. The maximum is exact.
+    /// The latency at `quantile` (0 to 1) in microseconds, or 0 if the histogram is empty. The result is approximate,
+    /// except that quantile 1 returns the exact maximum.
     pub fn quantile(&self, quantile: f64) -> u64 {
         // The result is a bucket's upper bound, which may exceed every recorded value. Cap it at the maximum.
         self.buckets.value_at_quantile(quantile).min(self.tally.max)

@@ -1,8 +1,9 @@
 //! Request latencies. Each thread keeps its own histograms, which are merged on demand (`mntr`,
 //! [`ZookeeperServer::monitor`](crate::ZookeeperServer::monitor)). All times are whole microseconds.
 //!
-//! **Operations** ([`Operations`]): from reading a request's last bytes to writing its response to the socket. Reported
-//! as `zk_op_<name>_latency_{avg,p50,p99,p999,max,cnt}` for each operation that occurred.
+//! **Operations** ([`Operations`]): the total latency of a request. The measurement starts when the server reads the
+//! request's last bytes, and ends when the server writes the response to the socket. Each operation type that has
+//! occurred is reported as `zk_op_<name>_latency_{avg,p50,p99,p999,max,cnt}`.
 //!
 //! **Stages** ([`Stage`]): the parts of an operation's latency. Reported as
 //! `zk_stage_<stage>_{avg,p50,p99,p999,max,cnt}`.
@@ -32,7 +33,8 @@
 //! - The clock is read only once for requests that arrive together. So if a client pipelines a burst of requests,
 //!   `decode` covers the whole burst, and the read requests in the burst are answered together.
 //! - The time to wake a thread between two stages is part of the operation's latency, but belongs to no stage.
-//! - If a client reads its responses slowly, the latency still ends at the first attempt to write the response.
+//! - The latency ends at the first attempt to write the response. So it excludes any wait for a client that reads
+//!   slowly.
 //! - `auth` and `sasl` are answered at once and not counted, as in Apache ZooKeeper. Unanswered requests (the
 //!   connection closed, the leader stepped down) are not counted either.
 //!
@@ -40,10 +42,12 @@
 //! creation, and reported in milliseconds under Apache's name for it. If another server created the transaction, the
 //! latency includes the clock skew between the two servers, as in Apache ZooKeeper.
 //!
-//! **Cost.** A histogram takes about 20 KiB. It keeps two significant digits from 1 µs to [`LATENCY_US_MAX`], and
-//! clamps longer times. It is allocated on its first value and never grows. Recording a value finds its bucket from the
-//! number of leading zeros, and increments that bucket. Requests with the same latency are recorded in one step. Sizes,
-//! counts and rarely measured times use the smaller [`Distribution`].
+//! **Cost.** A histogram takes about 20 KiB. This memory is allocated when the first value is recorded, and never
+//! grows. The histogram keeps two significant digits from 1 µs to [`LATENCY_US_MAX`], and clamps longer times. Sizes,
+//! counts and rarely measured times use the smaller [`Distribution`] instead.
+//!
+//! Recording a value increments one bucket, which is found by counting the value's leading zero bits. Several requests
+//! with the same latency are recorded in one step.
 
 mod distribution;
 mod histogram;

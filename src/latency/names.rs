@@ -1,4 +1,4 @@
-//! A macro for enums of metrics, in which each variant has the name under which it is reported.
+//! A macro that defines an enum of metrics and gives each variant the name to use in reports.
 
 /// Defines an enum of metrics, with a constant `ALL` and a method `name`.
 macro_rules! names {

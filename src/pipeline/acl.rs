@@ -31,8 +31,8 @@ fn check_slow(entry: &AclEntry, wanted: Perms, identities: &[Id<'_>], options: &
     if identities.iter().any(is_allowed) { Ok(()) } else { Err(ErrorCode::NO_AUTH) }
 }
 
-/// Whether the client is a super user, or has all permissions through ACL entries that name its own identities. Unlike
-/// [`check`], this ignores `world:anyone` and `skipACL`, which admit every client.
+/// Whether the ACL grants all permissions to the client's own identities. A super user always passes. Unlike [`check`],
+/// this ignores `world:anyone` and `skipACL`, because they admit every client.
 pub fn grants_all_by_name(entry: &AclEntry, identities: &[Id<'_>], options: &Options) -> bool {
     let granted = |id: &Id<'_>| match Scheme::named(&id.scheme, options) {
         _ if id.scheme == "super" => Perms::ALL,
@@ -46,19 +46,22 @@ pub fn grants_all_by_name(entry: &AclEntry, identities: &[Id<'_>], options: &Opt
 /// If a client has more identities than this, the results of its permission checks are cached.
 pub(super) const FEW_IDENTITIES: usize = 16;
 
-/// A client's identities count as short if they total at most this many bytes. Each `auth` entry in an ACL normally
-/// expands to a copy of all the client's identities, as in Apache. If the identities are not short, or if there are
-/// more than `FEW_IDENTITIES`, the `auth` entries are first merged into one. The ACL then stores the identities only
-/// once.
+/// Limits how much an ACL can grow when its `auth` entries are expanded. As in Apache, each `auth` entry normally
+/// expands to a copy of all the client's identities.
+///
+/// If those identities total more than this many bytes, the `auth` entries are first merged into one. The ACL then
+/// stores the identities only once. The same happens if the client has more than `FEW_IDENTITIES` identities.
 const SHORT_IDENTITIES_BYTES: usize = 1024;
 
 /// The cached result of a permission check, together with the ACL that was checked. The cache uses the ACL's memory
 /// address as its key. Holding the `Arc` keeps the ACL allocated, so that no other ACL can get the same address.
 type Verdict = (Arc<AclEntry>, Result<(), ErrorCode>);
 
-/// Caches the results of one request's permission checks, keyed by the ACL's memory address and the wanted permissions.
-/// A check is slow if the client has many identities (it may have a thousand), and the operations of a request mostly
-/// repeat the same check. For a client with few identities, nothing is cached or allocated.
+/// Caches the results of permission checks during one request. A client may have a thousand identities, which makes
+/// each check slow. The operations of a request mostly repeat the same check.
+///
+/// The cache key is the ACL's memory address together with the wanted permissions. For a client with few identities,
+/// nothing is cached or allocated.
 #[derive(Default)]
 pub(super) struct Verdicts(RefCell<Option<Box<Known>>>);
 
@@ -209,16 +212,17 @@ pub fn fixup<'a>(
     Ok(AclList::from_entries(stored.iter()))
 }
 
-/// Returns how many copies of the client's identities a stored ACL will contain. The argument `brought` is the number
-/// of `auth` entries in the request's ACL. Normally each entry expands to one copy. If [`with_one_auth`] merges the
-/// entries first, there is only one copy in total.
+/// Returns how many copies of the client's identities a stored ACL will contain. When an ACL is stored, each `auth`
+/// entry is replaced with one copy of those identities. So the result is normally `brought`, the number of `auth`
+/// entries in the request's ACL. The result is 1 if [`with_one_auth`] merges those entries first.
 pub(super) fn auth_entries(brought: usize, identities: &[Id<'_>]) -> usize {
     let is_long = || identities.iter().map(Acl::len_with).sum::<usize>() > SHORT_IDENTITIES_BYTES;
     if brought > 1 && (identities.len() > FEW_IDENTITIES || is_long()) { 1 } else { brought }
 }
 
-/// If the client has many identities or long ones, merges all `auth` entries of the ACL into the first `auth` entry.
-/// Without the merge, each entry would store its own copy of all identities. The effective permissions do not change.
+/// Merges all `auth` entries of the ACL into the first one, if the client has many identities or long ones. This saves
+/// space, because each `auth` entry later expands to a copy of all the client's identities. The merge does not change
+/// the effective permissions.
 fn with_one_auth<'l>(mut entries: Vec<Acl<'l>>, identities: &[Id<'_>]) -> Vec<Acl<'l>> {
     let is_auth = |acl: &Acl<'_>| acl.id.scheme == "auth";
     let auths = entries.iter().filter(|acl| is_auth(acl)).count();

@@ -17,8 +17,9 @@ use crate::wire::txn::{TxnDigest, TxnHeader};
 /// these bytes, because any request may fail.
 const ENVELOPE: usize = TxnHeader::LEN + TxnDigest::LEN + 4;
 
-/// The bytes that a create transaction needs besides its path, data and ACL. These are its length prefixes and integer
-/// fields, plus a sequence number (up to 11 characters if negative).
+/// The size of a create transaction without its path, data and ACL, in bytes. It covers the length prefixes, the
+/// integer fields and the number that is appended to a sequential znode's name. That number has at most 11 characters,
+/// including a minus sign.
 const CREATE: usize = 4 + 11 + 4 + 4 + 8;
 
 impl Pipeline {
@@ -69,8 +70,9 @@ impl Pipeline {
         CLOSE_PATHS_BYTES_MAX.min(self.options.txn_bytes_max)
     }
 
-    /// An upper bound on the record length of the transactions from [`create_session`](Self::create_session) and
-    /// [`upgrade`](Self::upgrade). It also covers the leader's session key transactions.
+    /// An upper bound on the length of the record that [`create_session`](Self::create_session) or
+    /// [`upgrade`](Self::upgrade) creates. The same bound holds for the record in which the leader stores a session
+    /// key.
     pub const fn create_len_bound(&self) -> usize {
         ENVELOPE + SessionKey::LEN
     }
@@ -80,8 +82,9 @@ impl Pipeline {
         ENVELOPE + self.closed_paths_len(session).unwrap_or_default()
     }
 
-    /// The number of bytes that the list of ephemerals takes in this session's `closeSession` record. `None` if the
-    /// record will have no list, because `closeSessionTxn.enabled` is off or the list would be too long.
+    /// Returns the size in bytes of the list of ephemeral paths in this session's `closeSession` record. Returns `None`
+    /// if the record will have no such list. That happens if `closeSessionTxn.enabled` is off, or if the list would be
+    /// too long.
     pub(super) fn closed_paths_len(&self, session: SessionId) -> Option<usize> {
         let max = self.options.close_session_txn.then(|| self.close_paths_bytes_max())?;
         // Stop at the limit: a session may have hundreds of thousands of ephemerals.

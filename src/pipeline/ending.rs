@@ -1,5 +1,5 @@
-//! Closes a session with very many ephemerals in several transactions (a "long end"), so that other requests can run in
-//! between.
+//! Closes a session that has very many ephemerals. The work is split into several transactions, so that other requests
+//! can run in between. This procedure is called a "long end".
 //!
 //! 1. A `createSession` for the same session with the timeout [`ENDING_MS`] marks it as closing. A new leader expires
 //!    such a session at once. Apache's servers and earlier releases of this server do not recognize the mark. If the
@@ -18,9 +18,10 @@ use crate::wire::error_code::ErrorCode;
 use crate::wire::op::OpCode;
 use crate::wire::txn::{SubTxn, Txn, TxnHeader};
 
-/// The cxid of the transaction that begins a long end (the closing of a session in several transactions). Learners
-/// match transactions to client requests by session and cxid. Clients number their requests from 1, so this value
-/// matches no request.
+/// The cxid of the transaction that begins a "long end". A long end closes a session in several transactions.
+///
+/// A learner must not mistake this transaction for the result of a client's request. Learners match transactions to
+/// requests by session and cxid. Clients number their requests from 1, so this value matches no request.
 const BEGIN_CXID: i32 = i32::MIN;
 
 impl Pipeline {
@@ -64,9 +65,9 @@ impl Pipeline {
     }
 }
 
-/// Whether this transaction begins a "long end", which closes a session in several steps. A long end begins with a
-/// `createSession` that has a special cxid and a special timeout. Checking both values prevents forgery, because a
-/// client of an Apache follower cannot choose both.
+/// Whether this transaction begins a "long end", which closes a session in several steps. Such a transaction is a
+/// `createSession` with a special cxid and a special timeout. A client of an Apache follower cannot choose both values.
+/// Checking both therefore prevents such a client from forging the transaction.
 pub fn begins_end(header: &TxnHeader, txn: &Txn<'_>) -> bool {
     header.cxid == BEGIN_CXID && matches!(txn, Txn::CreateSession { timeout_ms: ENDING_MS })
 }

@@ -35,7 +35,8 @@ pub fn may_hear_under(acl: &AclEntry, identities: &[Id<'_>], options: &auth::Opt
     acl::check(acl, Perms::READ, identities, options).is_ok()
 }
 
-/// Performs the check of [`may_hear`] for many changes. It caches the results for clients that have many identities.
+/// Checks whether clients may be notified of changes, like [`may_hear`], but with a cache. Only clients with many
+/// identities use the cache.
 #[derive(Default)]
 pub struct Hearers(BTreeMap<Watcher, Verdicts>);
 

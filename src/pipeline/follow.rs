@@ -70,8 +70,9 @@ pub struct Followed<'r> {
     /// Whether the local digest matched the leader's. Also true if no digest was compared.
     pub digest_ok: bool,
     created: Option<Created>,
-    /// Whether the transaction withdrew the key from which session passwords are derived. If so, clients with such
-    /// passwords must reconnect; see [`Pipeline::owners_by_key`].
+    /// Whether the transaction withdrew (deactivated) the secret key from which session passwords are derived. If so,
+    /// each client whose password came from that key must reconnect to get an Apache-style password. See
+    /// [`Pipeline::owners_by_key`].
     pub withdraws_key: bool,
     /// The connection to close. It is set if the transaction closed a session whose client is connected to this server.
     /// It is also set if the transaction began to close such a session [in several steps](begins_end). The caller must
@@ -133,11 +134,11 @@ impl Pipeline {
     /// `changes`.
     ///
     /// As in Apache's `DataTree.compareDigest`, a digest mismatch is counted and reported but is not fatal. If it were
-    /// fatal, this server could not follow an Apache leader. Apache's snapshots are fuzzy (taken while the tree
-    /// changes), so the digests can differ for a while.
+    /// fatal, this server could not follow an Apache leader. Apache takes its snapshots while the tree changes. After
+    /// loading one of them, this server can have a different digest than the leader for a while.
     ///
-    /// An error transaction may repeat the last zxid: Apache's leader assigns no new zxid to a request that it cannot
-    /// decode.
+    /// An error transaction may have the same zxid as the transaction before it. This happens when an Apache leader
+    /// cannot decode a request: it reports the error without assigning a new zxid.
     ///
     /// # Errors
     /// If the record cannot be decoded or is not newer than the last one. The state is then unchanged.

@@ -1,9 +1,10 @@
 //! Leading an ensemble and stepping down (Apache's `LeaderZooKeeperServer`, `LeaderSessionTracker`).
 //!
 //! The leader's newest state (the head) includes uncommitted transactions. When the leader's term ends, `step_down`
-//! keeps these transactions, whereas `rewind` rolls them back. A rollback resets the tree and the zxid to an earlier
-//! version. It also uses the session table's journal to undo session changes. After a rollback, no trace of these
-//! transactions remains for the next term.
+//! keeps these transactions, whereas `rewind` rolls them back.
+//!
+//! `rewind` resets the tree and the zxid to an earlier version, and uses the session table's journal to undo session
+//! changes. The next term then sees no trace of the transactions that were rolled back.
 //!
 //! Invariants:
 //! - Every forwarded write produces a transaction with the request's session and xid, because the learner waits for
@@ -82,9 +83,9 @@ impl Pipeline {
         self.sessions.committed(through);
     }
 
-    /// The sessions that existed at `zxid`, for writing a snapshot. `zxid` must be the zxid of a tree version. It must
-    /// not be older than the last [`committed`](Self::committed) transaction, because older undo information has been
-    /// discarded.
+    /// The sessions that existed at `zxid`, for writing a snapshot. `zxid` must belong to a tree version, and must not
+    /// be older than the last [`committed`](Self::committed) transaction. This function finds the sessions by undoing
+    /// later changes, and committed changes can no longer be undone.
     pub fn sessions_at(&self, zxid: Zxid) -> Vec<(SessionId, i32)> {
         self.sessions.at(zxid)
     }
@@ -146,14 +147,18 @@ impl Pipeline {
         self.forget_local_where_global();
     }
 
-    /// Processes a request forwarded by a learner. This function produces no reply: every write becomes a transaction,
-    /// and the learner builds the reply from that transaction. Requests that are not writes have no effect here. The
-    /// caller must handle `sync` itself. For `createSession`, the learner chooses the session id and sends the
-    /// negotiated timeout as the request body.
+    /// Turns a write that a learner has forwarded into a transaction. This function produces no reply, because the
+    /// learner builds the reply from that transaction. Requests that are not writes have no effect here, so the caller
+    /// must handle `sync` itself.
     ///
-    /// `request.owner` normally identifies the link to the forwarding learner ([`Owner::learner`]). The leader treats
-    /// that link as the owner of the session. If the learner was not allowed to forward the request, `request.owner` is
-    /// [`Owner::BARRED`]. The request is then not executed and produces only a SESSION_MOVED error.
+    /// In a `createSession` request, the learner has already chosen the session id. The request body is the negotiated
+    /// timeout.
+    ///
+    /// `request.owner` normally identifies the link to the learner that forwarded the request ([`Owner::learner`]). The
+    /// leader treats that link as the owner of the session.
+    ///
+    /// If the learner was not allowed to forward the request, the caller passes [`Owner::BARRED`] instead. The leader
+    /// does not execute such a request, and only creates an error transaction with SESSION_MOVED.
     pub fn process_forwarded(
         &mut self,
         now: WallTime,
@@ -200,16 +205,17 @@ impl Pipeline {
             // Do not revive a closing session, because some of its ephemerals may already be deleted.
             return self.commit_error(header, ErrorCode::SESSION_EXPIRED, sink);
         }
-        // Do not store `MOVED` as the owner. It is only a placeholder, so it cannot be notified when the session ends.
+        // If the session has moved since this request was queued, the request's owner is the placeholder `MOVED`. Do
+        // not store that as the session's owner, because a placeholder cannot be notified when the session ends.
         let owner = Some(request.owner).filter(|owner| *owner != Owner::MOVED);
         self.sessions.create(header.zxid, request.session, timeout_ms, owner, mono);
         self.commit(header, Txn::CreateSession { timeout_ms }, sink);
         self.logged(header, ErrorCode::OK)
     }
 
-    /// Checks, on behalf of a learner, that a reconnecting client's session is still valid
-    /// (`Leader.revalidateSession`). If it is valid, makes the learner's `link` the session's owner and returns the
-    /// previous owner.
+    /// Checks that a session is still valid when its client reconnects to a learner (`Leader.revalidateSession`).
+    /// `link` identifies the connection to that learner. If the session is valid, this function makes `link` the
+    /// session's owner and returns the previous owner.
     ///
     /// If the previous owner is a client connection, the caller must close that connection. If the previous owner is
     /// another learner's link, the caller must notify that learner.

@@ -146,7 +146,8 @@ impl Pipeline {
     /// local. It may also be a session whose `createSession` has not been applied here yet.
     ///
     /// # Errors
-    /// If the session has ended or moved to another connection. The caller must then close the connection `owner`.
+    /// Fails if the session has ended or has moved to another connection. The caller must then close the connection
+    /// that it passed as `owner`.
     pub fn touch(&mut self, session: SessionId, owner: Owner, heard: Instant) -> Result<(), SessionError> {
         for sessions in [&mut self.sessions, &mut self.local] {
             match sessions.touch_by(session, owner, heard) {
@@ -169,7 +170,8 @@ impl Pipeline {
         self.sessions.owner(session).or_else(|| Some(self.awaited.get(&session)?.owner))
     }
 
-    /// On a learner: the sessions that were active since the last call, for the reply to the leader's ping.
+    /// Returns the sessions that were active since the last call. A learner reports them in its reply to the leader's
+    /// ping.
     pub fn take_touched(&mut self) -> Vec<(SessionId, i32)> {
         let mut touched = self.sessions.take_touched();
         for (session, awaited) in &mut self.awaited {
@@ -338,9 +340,9 @@ impl Pipeline {
         }
     }
 
-    /// On a read-only server: answers a request that is not [a read](super::read::is_read), like Apache's
-    /// `ReadOnlyRequestProcessor`. Every such request is rejected, unless it closes a local session. In read-only mode
-    /// all new sessions are [local](Self::create_local_session), regardless of the configuration.
+    /// Rejects a request that is not [a read](super::read::is_read) while the server is in read-only mode, like
+    /// Apache's `ReadOnlyRequestProcessor`. The one exception is a request to close a local session, which succeeds. In
+    /// read-only mode all new sessions are [local](Self::create_local_session), regardless of the configuration.
     pub fn process_read_only(&mut self, request: &Request<'_>, reply: &mut Vec<u8>) -> Done {
         match request.op {
             OpCode::CLOSE_SESSION if self.is_local(request.session) => self.close_local(request, reply),
@@ -367,7 +369,8 @@ impl Pipeline {
     /// Removes a session from `awaited`, because its `createSession` transaction has arrived. Returns the connection of
     /// the session's client on this server.
     pub(super) fn take_awaited_owner(&mut self, session: SessionId) -> Option<Owner> {
-        // Look in the local sessions too: a leader change before the commit may have made the session local again.
+        // Look in both `awaited` and `local`. The session may have moved back to `local` if the leader changed before
+        // the `createSession` was committed.
         let local = self.local.owner(session);
         self.local.remove(session);
         self.awaited.remove(&session).map(|awaited| awaited.owner).or(local)

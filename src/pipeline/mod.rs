@@ -221,7 +221,8 @@ pub enum Reopened {
 /// logging. Further violations are dropped.
 pub const EXCEEDED_MAX: usize = 64;
 
-/// The maximum number of bytes that a log record adds to its transaction, for the header and the digest.
+/// An upper bound on the combined size of a log record's header and digest, in bytes. The record contains both in
+/// addition to the transaction.
 pub const TXN_OVERHEAD_BYTES: usize = 4096;
 
 /// The maximum total length, in bytes, of the ephemeral paths that a `closeSession` record lists. The limit keeps the
@@ -246,8 +247,9 @@ pub struct Pipeline {
     /// Sessions whose client is connected to this server, but whose createSession has not been applied here yet. There
     /// is at most one entry per client.
     awaited: BTreeMap<SessionId, Awaited>,
-    /// The ensemble's members and synced servers. The leader supplies them so that the pipeline can validate the next
-    /// `reconfig` request. If the request is valid, its new configuration is stored in the `reconfigured` field.
+    /// The leader's view of the ensemble, which the pipeline needs to validate the next `reconfig` request. It says
+    /// which servers are members and which are synchronized. A valid request leaves its new configuration in
+    /// `reconfigured`.
     quorum: Option<QuorumView>,
     reconfigured: Option<Arc<Membership>>,
     digest_mismatches: u64,
@@ -276,8 +278,8 @@ impl Pipeline {
             exceeded: Vec::new(),
             quota_errors: Namespaces::default(),
             ensemble: None,
-            // The table of local sessions never assigns ids, because local sessions take theirs from the same sequence
-            // as global ones.
+            // This table needs no first session id, because it never assigns ids. Local and global sessions both get
+            // their ids from `sessions`.
             local: Sessions::new(tick_ms, SessionId::NONE),
             awaited: BTreeMap::new(),
             quorum: None,
@@ -353,8 +355,8 @@ impl Pipeline {
     /// Processes a client request for which [`read::is_read`] is false. The connection handles `auth` and `sasl`
     /// itself.
     ///
-    /// Operations that clients may not send are rejected as unknown: `check` outside a multi, `createSession` and
-    /// `deleteContainer`. Apache does not reject `createSession` and `deleteContainer` this way.
+    /// Clients may not send `createSession`, `deleteContainer`, or a `check` outside a multi. This function treats all
+    /// three as unknown operations and answers UNIMPLEMENTED. Apache gives that answer only for the `check`.
     pub fn process(&mut self, now: WallTime, request: &Request<'_>, sink: &mut Sink<'_>) -> Done {
         if self.is_local(request.session) {
             if request.op == OpCode::CLOSE_SESSION {
@@ -532,8 +534,9 @@ impl Pipeline {
         };
         let mut subs: Vec<SubTxn<'_>> = done.into_iter().map(|(op, txn)| SubTxn { op, txn }).collect();
         if let Some(err) = failed {
-            // Like Apache, log the operations that passed validation, then an error for the failed one and each later
-            // one. A server that applies this record sees the errors and changes nothing.
+            // Log the failed multi as Apache does. The operations before the failed one are logged normally. The failed
+            // operation and all later ones are logged as errors. A server that applies this record sees the errors and
+            // changes nothing.
             let error = |err| SubTxn { op: OpCode::ERROR, txn: Txn::Error { err } };
             subs.push(error(err));
             subs.resize_with(ops.len(), || error(ErrorCode::RUNTIME_INCONSISTENCY));
@@ -584,8 +587,9 @@ impl Pipeline {
     }
 
     fn close(&mut self, now: WallTime, session: SessionId, cxid: i32, sink: &mut Sink<'_>) -> Done {
-        // Like Apache, do not check which connection owns the session. The check is not needed, because no request can
-        // follow a close. When a session expires, there is also no connection to check.
+        // Like Apache, do not check that the close comes from the connection that owns the session. No request can
+        // follow a close, so the check is not needed. Besides, a close that is caused by expiry comes from no
+        // connection at all.
         self.sessions.set_closing(session);
         let header = self.next_header(now, session, cxid, OpCode::CLOSE_SESSION);
         // The record has no list of ephemerals if `closeSessionTxn.enabled` is off or the list is too long. Each server
@@ -614,7 +618,8 @@ impl Pipeline {
     /// Applies and logs a validated transaction.
     fn commit(&mut self, header: TxnHeader, txn: Txn<'_>, sink: &mut Sink<'_>) -> Applied {
         let applied = self.apply(header, &txn, sink);
-        // A closeSession record without paths must have no digest, because Apache would parse the digest as paths.
+        // Omit the digest if a closeSession record has no path list. The digest would take the place of the list, so
+        // Apache would parse it as paths.
         let is_bare = matches!(txn, Txn::CloseSession { paths: None });
         let digest = if is_bare { None } else { self.digest() };
         self.append_record(TxnRecord { header, txn, digest }, sink);
@@ -734,8 +739,8 @@ enum NotPrepared {
 impl From<DecodeError> for NotPrepared {
     fn from(error: DecodeError) -> Self {
         match error {
-            // A null ACL id produces an error transaction in the log, as in Apache. Apache detects the null id only
-            // after it has assigned a zxid to the request.
+            // An ACL entry with a null id is a decoding error, but it still becomes an error transaction in the log.
+            // This matches Apache, which detects the null id only after it has assigned a zxid to the request.
             DecodeError::NullId => Self::Refused(ErrorCode::MARSHALLING_ERROR),
             _ => Self::Undecodable,
         }
@@ -758,16 +763,19 @@ fn prepare_single<'a>(prep: &mut Prep<'_>, op: OpCode, body: &'a [u8]) -> Result
     })
 }
 
-/// If the request's first field (the path) is null, returns a copy of the request with an empty path instead. This
-/// imitates Apache, where a null path is not a decoding error: the request fails in a later check, or succeeds. Checks
-/// that must distinguish a null path from an empty one use `Prep::is_path_null`.
+/// Returns a copy of the request in which a null path (the first field) is replaced with an empty path. Returns `None`
+/// if the path is not null.
+///
+/// Apache decodes a null path without an error, and leaves it to later checks. The replacement lets this server do the
+/// same. Those checks can still recognize a null path through `Prep::is_path_null`.
 fn name_null_path(body: &[u8]) -> Option<Vec<u8>> {
     const NULL: [u8; 4] = (-1_i32).to_be_bytes();
     body.strip_prefix(&NULL).map(|rest| [&[0; 4], rest].concat())
 }
 
-/// Appends the results of a multi, without the end marker. `create2s` holds the indices of the operations that the
-/// client sent as create2.
+/// Appends the results of a multi, without the end marker. `create2s` lists the indices of the operations that the
+/// client sent as create2. Those operations need a create2 result, even if the transaction stores them as a plain
+/// create.
 fn multi_results(subs: &[SubTxn<'_>], create2s: &[u32], applied: &Applied, out: &mut Vec<u8>) {
     let mut create2s = create2s.iter().copied().peekable();
     for (place, (sub, applied)) in (0..).zip(subs.iter().zip(&applied.subs)) {

@@ -1,10 +1,11 @@
 //! Session passwords and the key they are derived from (see `session::password`).
 //!
-//! A standalone server activates a key when it creates its first session, and the createSession transaction carries the
-//! key. That does not work in an ensemble, where followers also choose session ids. A session id contains the
-//! generation number of the key, so a follower must know the key before it chooses an id. The leader therefore
-//! activates the key in advance, in a separate transaction. Apache's servers treat that transaction as an error
-//! transaction, which has no effect.
+//! A standalone server and a leader activate the key at different times. A standalone server waits until it creates its
+//! first session, and puts the key into that createSession transaction.
+//!
+//! A leader activates the key in advance, because its followers also choose session ids. Each id contains the key's
+//! generation number, so a follower must know the key before it chooses an id. The leader therefore sends the key in a
+//! separate transaction. Apache's servers treat that transaction as an error transaction, which has no effect.
 
 use super::{Done, Pipeline, Sink};
 use crate::ids::SessionId;
@@ -19,42 +20,47 @@ use crate::wire::session_key::{
 /// Local key settings, independent of the replicated state.
 #[derive(Default)]
 pub(super) struct KeyOptions {
-    /// The secret from which this server builds a key if the replicated state has none yet. `None` if this server does
-    /// not use keys.
+    /// The secret for creating a session password key. It is used only if the replicated state has no key yet. `None`
+    /// if this server does not use such keys.
     secret: Option<Secret>,
     /// Whether this server follows a leader that cannot use a session key.
     is_suspended: bool,
-    /// Whether this server must withdraw the current password key when it becomes the leader. The flag is set once the
-    /// server has followed a leader that could not use keys. Under that leader, this server gave clients Apache-style
-    /// passwords, even for sessions whose passwords should have been derived from the key. No transaction records that
-    /// fact, so the server must remember it here.
+    /// Whether this server, as leader, must withdraw the key from which session passwords are derived. To withdraw the
+    /// key means to take it out of use for the whole ensemble.
+    ///
+    /// This is necessary if this server followed a leader without key support before it became leader itself. As a
+    /// follower, this server gave clients Apache-style passwords, even for sessions that should use the key. No
+    /// transaction records that fact, so this flag has to remember it.
     has_to_withdraw: bool,
 }
 
 impl Pipeline {
-    /// Enables session passwords that clients cannot derive. `secret` must be random, and is used if no key exists yet.
+    /// Enables session passwords that clients cannot compute themselves. These passwords are derived from a session
+    /// key. If no key exists yet, the server builds one from `secret`, which must be random.
     pub fn use_session_keys(&mut self, secret: Secret) {
         self.keys.secret = Some(secret);
     }
 
-    /// On a learner: records whether the leader can use a session key. If the leader cannot use one, it may be an
-    /// Apache server. The learner then suspends the key and computes passwords as Apache does, so that its clients can
-    /// reconnect to Apache servers.
+    /// On a learner: records whether the leader supports the session password key. A leader without that support may be
+    /// an Apache server. Under such a leader, the learner does not use the key and computes passwords as Apache does.
+    /// Its clients can then reconnect to Apache servers.
     pub fn set_leaders_key_use(&mut self, key: KeyUse) {
         self.keys.is_suspended = key == KeyUse::Unable;
     }
 
-    /// Called when this server becomes leader. If the previous leader could not use session keys, this server had
-    /// suspended its own use of the key. This function ends the suspension, and records that the server must now
-    /// withdraw the suspended key (see `has_to_withdraw`).
+    /// Called when this server becomes leader. If the previous leader did not support the session password key, this
+    /// server had suspended the key and given its clients Apache-style passwords.
+    ///
+    /// This function ends that suspension. Those passwords do not match the key, so the function also records that this
+    /// server must withdraw the key (see `has_to_withdraw`).
     pub(super) const fn resume_key(&mut self) {
         self.keys.has_to_withdraw |= self.keys.is_suspended;
         self.keys.is_suspended = false;
     }
 
-    /// Whether this server, as leader, must withdraw the session password key even if all members support keys. It must
-    /// do so if it earlier followed a leader that could not use keys. During that time, this server gave its clients
-    /// Apache-style passwords instead of passwords derived from the key.
+    /// Whether this leader must withdraw the session password key, even if all members support keys. This is necessary
+    /// if this server followed a leader without key support before it became leader itself. During that time, this
+    /// server gave its clients Apache-style passwords, which do not match the key.
     pub const fn has_to_withdraw_key(&self) -> bool {
         self.keys.has_to_withdraw
     }
@@ -68,8 +74,9 @@ impl Pipeline {
         }
     }
 
-    /// Returns the replicated key, with which this server computes and checks passwords. If this server does not use
-    /// keys or has suspended their use, the returned copy is marked as withdrawn.
+    /// Returns the replicated key from which this server derives passwords. This server may have keys disabled, or may
+    /// follow a leader that cannot use them. In both cases the returned copy is marked as withdrawn, so that clients
+    /// get Apache's passwords.
     fn session_key(&self) -> Option<SessionKey> {
         let is_used = self.keys.secret.is_some() && !self.keys.is_suspended;
         self.tree.view().session_key().map(|key| if is_used { key } else { key.withdrawn() })
@@ -85,16 +92,17 @@ impl Pipeline {
         Passwords(self.session_key()).accept(session, given)
     }
 
-    /// Whether this learner may be unable to check the session's password on its own. Passwords are derived from a key.
-    /// The learner may not yet have received the transaction that activates or withdraws this key.
+    /// Whether this learner might misjudge the session's password, so that the leader has to decide. Passwords are
+    /// derived from a key, and transactions turn the use of that key on and off. The learner may not have received the
+    /// latest of these transactions yet.
     pub(super) fn may_leader_know_better(&self, session: SessionId) -> bool {
         let is_used = self.keys.secret.is_some() && !self.keys.is_suspended;
         is_used && generation_of(session).is_some() && !self.is_local(session)
     }
 
-    /// On a learner: whether the leader must also check a password that this server has accepted. The check is needed
-    /// because this server might not have received the session's key yet. Without the key, this server accepts the
-    /// Apache-style password, which any client can compute.
+    /// Whether this learner must ask the leader to confirm a password that the learner has already accepted. Passwords
+    /// are derived from a replicated key, which the learner may not have received yet. Without that key, the learner
+    /// accepts the Apache-style password, which any client can compute.
     pub(super) fn has_to_ask_for(&self, session: SessionId) -> bool {
         let key = self.tree.view().session_key();
         let is_known =
@@ -110,13 +118,15 @@ impl Pipeline {
         }
     }
 
-    /// Builds the key to activate when no key is in use. If there was an earlier key, the new one gets a new generation
-    /// number but keeps the secret. Clients may still hold passwords derived from that secret.
+    /// Builds the next session key, for when no key is in use. If there was an earlier key, the new key reuses its
+    /// secret and changes only the generation number. The secret must stay the same, because clients may still hold
+    /// passwords derived from it.
     fn next_key(&self) -> Option<SessionKey> {
         let before = self.tree.view().session_key();
         let secret = before.map(|key| key.secret).or(self.keys.secret)?;
-        // Skip generations that appear in existing session ids. Those sessions may have Apache-style passwords, which
-        // do not come from the key.
+        // Choose a generation number that no existing session id contains. If a session's id contains the key's
+        // generation number, its client must present a password derived from the key. But the client of an existing
+        // session might hold an Apache-style password instead.
         let sessions = self.sessions.iter().chain(self.local.iter()).map(|(session, _)| session);
         let taken = sessions.filter_map(generation_of).fold(0_u64, |taken, generation| taken | 1 << generation);
         let first = before.map_or(0, |key| key.generation + 1);
@@ -125,8 +135,8 @@ impl Pipeline {
         Some(SessionKey { secret, generation, stage: KeyStage::InUse })
     }
 
-    /// On a standalone server without an active session key, activates a key and returns it. Call this function before
-    /// creating a session. The `createSession` transaction must carry the returned key.
+    /// Activates and returns a session key if this server is standalone and has no active key yet. Call this before
+    /// creating a session, and put the returned key into the `createSession` transaction.
     pub(super) fn take_first_key(&mut self) -> Option<SessionKey> {
         if self.ensemble.is_some() || self.key_use() != KeyUse::Unused {
             return None;
@@ -146,8 +156,9 @@ impl Pipeline {
         }
     }
 
-    /// On a leader: creates a transaction that withdraws the session password key. After applying it, each member must
-    /// close the connections whose session passwords were derived from that key ([`Self::owners_by_key`]).
+    /// On a leader: creates a transaction that stops the use of the session password key. After applying it, each
+    /// member must close the connections whose session passwords were derived from that key ([`Self::owners_by_key`]).
+    /// Those clients then reconnect and receive Apache-style passwords, which every server accepts.
     pub fn withdraw_key(&mut self, now: WallTime, sink: &mut Sink<'_>) -> Done {
         self.keys.has_to_withdraw = false;
         let key = self.tree.view().session_key().map(SessionKey::withdrawn);
@@ -168,9 +179,9 @@ impl Pipeline {
         done
     }
 
-    /// Returns the connections whose session passwords were derived from the session key. If the leader withdraws that
-    /// key, these clients must reconnect to receive an Apache-style password, which every server accepts. Local
-    /// sessions are excluded, because they cannot move to another server.
+    /// Returns the connections whose session passwords were derived from the session key. These clients must reconnect
+    /// when the leader stops using the key. They then receive a password in Apache's format, which every server
+    /// accepts. Local sessions are excluded, because they cannot move to another server.
     pub fn owners_by_key(&self) -> Vec<Owner> {
         let Some(key) = self.tree.view().session_key() else { return Vec::new() };
         let sessions = self.sessions.iter().map(|(session, _)| session);

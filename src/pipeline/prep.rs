@@ -63,8 +63,8 @@ struct Pending {
     acl: Arc<AclEntry>,
 }
 
-/// The state of a znode. It is borrowed from the tree, or from a `Pending` if an earlier operation of the multi changed
-/// the znode.
+/// The state of a znode, as the current operation sees it. It normally comes from the tree. If an earlier operation of
+/// the same multi changed the znode, it comes from that znode's `Pending` instead.
 struct Seen<'a> {
     version: i32,
     cversion: i32,
@@ -93,9 +93,9 @@ pub(super) struct Prep<'p> {
     options: &'p Options,
     identities: &'p [Id<'static>],
     session: SessionId,
-    /// The results of the session checks, which run once per request. A failed check is not reported at once.
-    /// Validation returns its error at the step where Apache checks the session, so that clients see the same error
-    /// codes as with Apache.
+    /// The results of the session checks, saved so that a failure can be reported later. The checks run once per
+    /// request. Validation reports a failure only when it reaches the step at which Apache checks the session. Clients
+    /// therefore see the same error codes as with Apache.
     session_state: SessionState,
     verdicts: Verdicts,
     /// How many more bytes of ACLs this request may use.
@@ -197,7 +197,8 @@ impl<'p> Prep<'p> {
         }
         let parent_cversion = parent.cversion.wrapping_add(1);
         let parent_pending = self.pending.is_some().then(|| Pending {
-            // If the increment overflows, keep the old cversion, as the tree will when it applies the create.
+            // `max` keeps the old cversion if the increment above overflowed. The tree does the same when it applies
+            // the create.
             cversion: parent.cversion.max(parent_cversion),
             children: parent.children + 1,
             ..parent.to_pending()
@@ -421,9 +422,9 @@ fn next_version(present: i32, expected: i32) -> Result<i32, ErrorCode> {
 /// `MultiOperationRecord` and `Op` do. Returns `None` if Apache would fail to decode the operations. The whole request
 /// then fails with a marshalling error.
 ///
-/// In an ensemble, create2 becomes create, because Apache followers without the fix for ZOOKEEPER-4026 (such as 3.8.0)
-/// would drop a transaction that contains create2. The client still gets a create2 result: the server that replies
-/// remembers which operations were create2 ([`create2s`](crate::wire::multi::create2s)).
+/// In an ensemble, this function also turns each create2 into a plain create. Apache followers without the fix for
+/// ZOOKEEPER-4026 (such as 3.8.0) would otherwise drop the transaction. The client still gets a create2 result, because
+/// its server remembers which operations were create2 ([`create2s`](crate::wire::multi::create2s)).
 pub(super) fn normalize_multi(ops: &mut [MultiOp<'_>], is_ensemble: bool) -> Option<()> {
     for op in ops {
         match op {

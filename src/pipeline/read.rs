@@ -1,10 +1,11 @@
 //! Answers read requests and sets watches, using one version of the tree. This corresponds to the read path of Apache's
 //! `FinalRequestProcessor`, and to `DataTree.setWatches`.
 //!
-//! [`answer`] appends one complete reply frame and sets the requested watches. The read and the watch use the same
-//! version of the tree. The caller triggers watches for the changes of newer versions only after this call. So a client
-//! cannot miss a change between its read and its watch. getData, exists and getChildren allocate memory only when the
-//! output buffer must grow.
+//! [`answer`] appends one complete reply frame and sets the requested watches. A client cannot miss a change between
+//! its read and its watch, because both use the same tree version. The caller triggers watches for later changes only
+//! after `answer` returns.
+//!
+//! Answering getData, exists or getChildren allocates memory only when the output buffer must grow.
 
 use std::borrow::Cow;
 use std::sync::Arc;

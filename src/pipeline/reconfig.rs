@@ -1,10 +1,12 @@
 //! Turns a `reconfig` request into the transaction that changes the ensemble's membership.
 //!
-//! A `reconfig` is a normal write to `/zookeeper/config`, except that its zxid becomes the configuration version. Just
-//! before the request is processed, the replica supplies the current members and the servers that are in sync
-//! ([`Pipeline::set_quorum`]). Just after, the replica collects the new configuration
-//! ([`Pipeline::take_reconfigured`]). The request is validated in the same order as in Apache's `PrepRequestProcessor`,
-//! because that order determines which error a client sees.
+//! A `reconfig` is a normal write to `/zookeeper/config`, except that its zxid becomes the configuration version.
+//! Before the pipeline processes the request, the replica tells it the current members and which servers are in sync
+//! ([`Pipeline::set_quorum`]). Afterwards, the replica fetches the new configuration from the pipeline
+//! ([`Pipeline::take_reconfigured`]).
+//!
+//! The pipeline runs its checks in the same order as Apache's `PrepRequestProcessor`, because that order determines
+//! which error a client sees.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

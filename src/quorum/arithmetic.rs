@@ -2,8 +2,9 @@
 //!
 //! Safety depends on one property: any two quorums of a configuration share a server.
 //!
-//! Sources: Apache's `QuorumMaj`, `QuorumHierarchical` and `SyncedLearnerTracker`. `SyncedLearnerTracker` counts only
-//! voting members. This module also never counts a non-voter, because the caller passes the voters to every check.
+//! The rules follow Apache's `QuorumMaj`, `QuorumHierarchical` and `SyncedLearnerTracker`. As in
+//! `SyncedLearnerTracker`, only acknowledgments from voters count. For this purpose, the caller passes the set of
+//! voters to every quorum check.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -132,8 +133,8 @@ mod tests {
     fn an_observer_adds_to_its_groups_weight_but_its_ack_does_not_count() {
         let (quorums, mut voters) = hierarchy(&[&[1, 2, 3]], &[(3, 2)]);
         voters.remove(&ServerId(3));
-        // The group's weight is 4: 2 for the observer and 1 for each voter. The voters hold only half, which is no
-        // quorum.
+        // The observer has weight 2, and each of the two voters has weight 1. So the voters hold only half of the
+        // group's weight, which is not a quorum.
         assert!(!quorums.contains_quorum(&voters, list(&[1, 2, 3])));
     }
 

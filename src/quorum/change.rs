@@ -1,8 +1,11 @@
 //! Applies a `reconfig` request to a configuration, either incrementally or by replacing all members.
 //!
-//! The checks and their order follow Apache's `PrepRequestProcessor`, which fails in two ways. For most errors it
-//! reports bad arguments. For a malformed number its parser throws an uncaught exception, which the client sees as a
-//! marshalling error. Higher layers check for a pending change, the client's permissions and the available servers.
+//! This module makes the same checks as Apache's `PrepRequestProcessor`, in the same order, and reports the same
+//! errors. Most invalid requests fail with "bad arguments". A malformed number fails with "marshalling error", because
+//! Apache's parser throws an uncaught exception in that case.
+//!
+//! Higher layers make the remaining checks: whether another change is pending, whether the client has permission, and
+//! whether enough servers are available.
 
 use super::arithmetic::Quorums;
 use super::member::{HostPort, Member, QuorumErrorKind};

@@ -8,8 +8,8 @@
 
 /// The initial table size.
 const TABLE_MIN: usize = 16;
-/// Java doubles the table when it is more than three quarters full. While the table has fewer than `TREE_TABLE_MIN`
-/// buckets, Java also doubles it when one bucket exceeds this many entries.
+/// Java doubles a small table when one bucket has more than this many entries. A table is small if it has fewer than
+/// `TREE_TABLE_MIN` buckets. A table of any size also doubles when it is more than three quarters full.
 const BUCKET_MAX: usize = 8;
 const TREE_TABLE_MIN: usize = 64;
 

@@ -236,9 +236,9 @@ impl Member {
         })
     }
 
-    /// Whether `self` and `other`, two definitions of one server, have no quorum address in common. `None` if either
-    /// uses a wildcard host, which cannot be compared. A server in a container often uses a wildcard host in its own
-    /// `server.N` line.
+    /// Compares two definitions of the same server. Returns `Some(true)` if they have no quorum address in common.
+    /// Returns `None` if either uses a wildcard host, because such a host cannot be compared. A server in a container
+    /// often has a wildcard host in its own `server.N` line.
     pub(super) fn has_moved(&self, other: &Self) -> Option<bool> {
         let places = |member: &Self| -> Vec<(String, u16)> {
             let quorum = member.addresses.iter().map(|address| &address.quorum);

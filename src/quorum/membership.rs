@@ -99,10 +99,12 @@ impl Membership {
         Zxid(version).counter() != 0
     }
 
-    /// Whether `other` describes an ensemble at different addresses, as happens when data is copied or restored to
-    /// other machines. Normally only the addresses of server `my_id` are compared. But a wildcard host cannot be
-    /// compared. If the `server.N` line of `my_id` has one, the result is true only if all other servers have different
-    /// addresses.
+    /// Whether the ensemble has different addresses in `self` and in `other`. This happens when data is copied or
+    /// restored to other machines.
+    ///
+    /// Normally this function compares only the addresses of server `my_id`. That is impossible if its `server.N` line
+    /// has a wildcard host, such as `0.0.0.0`. The function then compares the other servers instead, and returns true
+    /// only if all of them have moved.
     pub fn has_moved(&self, my_id: ServerId, other: &Self) -> bool {
         let moves = |id: &ServerId| self.members.get(id)?.has_moved(other.members.get(id)?);
         moves(&my_id).unwrap_or_else(|| {

@@ -1,9 +1,11 @@
 //! Ensemble membership and quorum rules.
 //!
-//! [`Membership`] is one versioned configuration, defined by `server.N`, `group.N` and `weight.N`. Apache calls it a
-//! QuorumVerifier. Election, broadcast and `/zookeeper/config` all use it, so it is in a layer below them. Its text
-//! form is sent in notifications, in NEWLEADER and as the data of the config znode. The `config` module parses zoo.cfg
-//! and reports errors in it.
+//! [`Membership`] is one version of the ensemble's configuration, as defined by `server.N`, `group.N` and `weight.N`.
+//! Apache calls it a QuorumVerifier. Its text form appears in election notifications, in NEWLEADER and in the znode
+//! `/zookeeper/config`.
+//!
+//! The election, ZAB and the code for that znode all use this module, so it is in a layer below them. Parsing zoo.cfg
+//! and reporting its errors is left to the `config` module.
 //!
 //! - `member`: one `server.N`.
 //! - `arithmetic`: which sets of servers are quorums.

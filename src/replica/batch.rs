@@ -4,9 +4,9 @@
 //! between the two writes. The batch is split into *segments* at each such point. Each segment has its own tree
 //! version, but all share one disk sync.
 //!
-//! Responses are stored as encoded frames, grouped by shard. Each response records how many znode changes precede it,
-//! and the shard fires the watches for those changes before it sends the response. So a client receives a watch event
-//! before any response that shows the change.
+//! A client must receive a watch event before any response that shows the change. Each response therefore records how
+//! many znode changes precede it. The shard fires the watches for those changes first, and then sends the response. The
+//! batch stores its responses as encoded frames, grouped by shard.
 
 use std::ops::Range;
 

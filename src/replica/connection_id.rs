@@ -2,8 +2,9 @@
 
 use crate::session::Owner;
 
-/// Identifies a connection by shard, slot and generation. The generation keeps responses for a closed connection from
-/// reaching the slot's next user. The id is packed into a session's [`Owner`].
+/// Identifies a connection by its shard, its slot in that shard, and a `generation` counter. A slot is reused after its
+/// connection closes, and the counter then changes. So a late response for the closed connection cannot reach the new
+/// one. The session table stores this id as a session's [`Owner`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ConnectionId {
     /// The shard's number.

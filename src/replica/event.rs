@@ -149,8 +149,8 @@ pub enum Action {
         version: Version,
         /// Sessions and their timeouts in milliseconds.
         sessions: Vec<(SessionId, i32)>,
-        /// The configuration to send as the data of [`CONFIG_PATH`](crate::pipeline::CONFIG_PATH). It is set only if
-        /// the snapshot includes the transaction of a reconfiguration, and the new configuration is not active yet.
+        /// If set, this configuration is sent as the data of [`CONFIG_PATH`](crate::pipeline::CONFIG_PATH). It is set
+        /// only if the snapshot already includes a `reconfig` transaction whose new configuration is not active yet.
         configuration: Option<Arc<Membership>>,
     },
     /// Send a learner the log records in the range (`after`, `through`]. Keep them in order with the other data sent on

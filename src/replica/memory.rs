@@ -5,8 +5,9 @@
 //! The caller measures memory on each tick. Clients can write a lot between ticks, so the caller also measures after
 //! every [`LOOK_AFTER_BYTES`] bytes written to the log.
 //!
-//! The process usually keeps its memory when znodes are deleted, and the tree reuses that memory for new znodes. So if
-//! the tree is smaller than at its peak, the difference counts as free memory.
+//! Deleting znodes usually does not lower the measured memory use, because the process keeps that memory and reuses it
+//! for new znodes. The server therefore counts this memory as free. It estimates the amount from how much the tree has
+//! shrunk since it was largest.
 //!
 //! A learner cannot reject committed writes. Instead, it leaves the ensemble for a while when its free memory is almost
 //! used up ([`LEAVE_PART`]). The other members continue without it.
@@ -57,9 +58,9 @@ impl Memory {
         core.room().given().abs_diff(self.log_given) >= LOOK_AFTER_BYTES
     }
 
-    /// Processes a memory measurement: the process uses `used` bytes, and its limit is `most` bytes. Tells the pipeline
-    /// whether to refuse writes that add data. Returns whether free memory is so low that a learner must leave the
-    /// ensemble.
+    /// Handles a memory measurement: the process uses `used` bytes, and its limit is `most` bytes. Tells the pipeline
+    /// to refuse writes that add data while free memory is low. Returns true if memory is almost exhausted, in which
+    /// case a learner must leave the ensemble.
     pub(super) fn update(&mut self, core: &mut Core, used: u64, most: u64) -> bool {
         let view = core.pipeline().view();
         let data = view.approximate_data_size() + view.node_count() as u64 * ZNODE_BYTES;

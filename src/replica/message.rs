@@ -163,8 +163,9 @@ pub enum ToShard {
     Published(Arc<Published>),
     /// Close this connection: its session has moved, or the server no longer accepts its requests.
     Displaced(ConnectionId),
-    /// The session of this connection has moved to another server. Close the connection at its next request other than
-    /// `closeSession`, as Apache's leader does. If no such request arrives, close it after one tick.
+    /// The session of this connection has moved to another server, so the shard must close the connection. Like
+    /// Apache's leader, it does so when the client sends a request other than `closeSession`. If no such request
+    /// arrives, the shard closes the connection after one tick.
     Left(ConnectionId),
     /// Asks the shard for its share of the answer to a query. The shard replies with [`ShardItem::Told`].
     Tell(Ask),

@@ -77,8 +77,9 @@ impl Replica {
         }
     }
 
-    /// Hands the batch of collected writes to the log, unless that batch has to wait. Call this after handling all
-    /// available events, so that writes that arrived together are committed together.
+    /// Hands the collected writes to the log as one batch. The batch may be held back, for example while the previous
+    /// batch is still being written. Call this after handling all available events, so that writes that arrived
+    /// together are committed together.
     pub fn settle(&mut self, now: Now) {
         self.begin(now);
         match &mut self.mode {
@@ -219,9 +220,9 @@ impl Replica {
         self.member().map_or(Standing::Standalone, Member::standing)
     }
 
-    /// The end of this server's *lease*: the time until which it may answer reads and pings without hearing from its
-    /// leader or quorum. A standalone server's lease never ends. A member without a leader has no lease. If that member
-    /// is in read-only mode, it answers without one.
+    /// The end of this server's *lease*. Until then, the server may answer reads and pings without hearing from its
+    /// leader or quorum. A standalone server's lease never ends. A member without a leader has no lease, but in
+    /// read-only mode it answers anyway.
     pub fn serves_until(&self) -> Instant {
         self.member().map_or(Instant(u64::MAX), Member::serves_until)
     }
@@ -236,8 +237,8 @@ impl Replica {
         self.member().into_iter().flat_map(Member::learners)
     }
 
-    /// How much this leader depends on the learner on `link`: whether it is a voter, an observer or not in the
-    /// configuration.
+    /// Tells whether the learner on `link` is a voter, an observer or a server outside the configuration. This rank
+    /// shows how much the leader depends on that learner.
     pub fn learner_rank(&self, link: LinkId) -> LearnerRank {
         self.member().map_or(LearnerRank::Stranger, |member| member.learner_rank(link))
     }

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use super::core::Core;
 use super::message::{Ask, Part, Question, ReplicaReport, SessionReport, ToShard};
 
-/// The maximum number of queries that may wait for the shards. Beyond it, the oldest query is dropped, and its
-/// connection times out.
+/// The maximum number of queries that may wait for answers from the shards. If another query arrives, the oldest one is
+/// dropped. The client that sent the dropped query gets no response, and its connection times out.
 const PENDING_MAX: usize = 4096;
 
 /// The queries that still wait for answers from the shards. Each is stored with the answers that have arrived so far.

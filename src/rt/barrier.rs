@@ -1,14 +1,17 @@
 //! Disables glommio's memory barrier, which interrupts the other cores.
 //!
-//! Before each sleep, glommio calls membarrier(2). That call interrupts every core that runs a thread of this process,
-//! and waits until each has responded. So each executor disturbs all others whenever it becomes idle. On a virtual
-//! machine, the call may wait milliseconds for the host to schedule the other virtual processor. A single write
-//! involves three such sleeps.
+//! glommio calls membarrier(2) each time an executor goes to sleep. That call interrupts every core that runs a thread
+//! of this process, and waits until each has responded. So an executor disturbs all others whenever it becomes idle.
 //!
-//! The barrier protects cross-thread wake-ups through glommio's wakers, channels and blocking calls. This crate uses
-//! none of them: other threads wake the executor through `bell.rs`, which has its own memory ordering. glommio has no
-//! option to disable the barrier. So a seccomp filter makes the membarrier command that glommio uses return success
-//! without doing anything. All other system calls are unaffected.
+//! On a virtual machine, the call can take milliseconds, because the host must first schedule the other virtual
+//! processors. A single write request pays this cost three times, because it involves three sleeps.
+//!
+//! This crate does not need the barrier. glommio needs it only for cross-thread wake-ups through its own wakers,
+//! channels and blocking calls. Here, other threads instead wake the executor through `bell.rs`, which has its own
+//! memory ordering.
+//!
+//! glommio has no option to disable the barrier, so this module installs a seccomp filter. The filter makes glommio's
+//! membarrier command return success without doing anything. All other system calls are unaffected.
 //!
 //! The filter's effect on write latency was measured on a virtual machine on a busy host. Each figure is the median of
 //! six runs, which alternated with and without the filter. With one write at a time, the filter lowers the mean from

@@ -1,9 +1,11 @@
 //! Wakes a thread that may be sleeping in its io_uring. The mechanism is called a doorbell, or bell for short.
 //!
-//! A bell has [`SLOTS_MAX`] slots, one per event source, stored as the bits of one integer. The thread that the bell
-//! wakes is its owner. To signal a slot, another thread sets the slot's bit. The bell is `armed` while the owner is
-//! asleep or about to sleep. In that case the signaling thread also writes to a file descriptor that the owner's ring
-//! polls. The owner arms the bell, checks the bits again, and only then sleeps:
+//! Each bell wakes one thread, called its owner. A bell has [`SLOTS_MAX`] slots, one per event source, and each slot is
+//! one bit of an integer. Another thread signals an event by setting the slot's bit.
+//!
+//! Setting a bit does not wake a sleeping owner, so the owner sets the flag `armed` before it sleeps. A signaling
+//! thread that sees this flag also writes to a file descriptor, which the owner's io_uring polls. After setting the
+//! flag, the owner checks the bits again, and only then sleeps:
 //!
 //! ```text
 //!   owner                         signaling thread

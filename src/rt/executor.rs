@@ -110,8 +110,8 @@ impl Drop for AlarmGuard {
     }
 }
 
-/// A guard that raises the alarm and shuts down an executor's connections if the executor's thread panics. Without it,
-/// the peers on those connections would keep waiting.
+/// A guard that handles a panic of the executor's thread. It raises the alarm, which notifies the threads that depend
+/// on this one. It then shuts down the executor's connections, so that their peers do not keep waiting.
 #[derive(Default)]
 struct PanicGuard {
     alarm: Cell<Option<AlarmGuard>>,
@@ -213,8 +213,8 @@ impl JoinHandle {
 /// Runs the future that `make` returns on a dedicated executor. The executor's thread is named `name`, and is pinned to
 /// `core` if one is given.
 ///
-/// An executor stalls for tens of milliseconds the first time that it sleeps. This function therefore blocks until the
-/// executor has created its rings and that stall is over.
+/// A new executor stalls for tens of milliseconds the first time that it sleeps. This function blocks until the
+/// executor has created its io_urings and has finished that first sleep.
 ///
 /// When the future is done, all tasks of the executor are canceled and dropped. The thread then ends, unless the
 /// executor is kept for reuse (`Options::is_pooled`).
@@ -309,8 +309,8 @@ fn work(
     started: &flume::Sender<Result<(), StartError>>,
     finished: &flume::Sender<()>,
 ) {
-    // Keep the guard and the channels outside the `async` block below. If any task panics, that block is leaked, so the
-    // destructors of its values never run.
+    // The guard and the channels must stay outside the `async` block below, so that they are dropped after a panic. If
+    // any task panics, that block is leaked, and the values in it are never dropped.
     let guard = PanicGuard::default();
     // If the seccomp filter cannot be installed, the executor still works correctly, but is slower.
     if let Err(error) = barrier::spare_others() {
@@ -427,9 +427,11 @@ pub async fn sleep(duration: Duration) {
     glommio::timer::sleep(duration).await;
 }
 
-/// Lets all other ready tasks run, and lets glommio poll its io_urings for I/O. This takes a few microseconds. glommio
-/// polls only when no task is ready, so the calling task must not become ready again at once. The task therefore sends
-/// a wake-up to its own executor (`bell.rs`), and sleeps until that wake-up arrives through io_uring.
+/// Lets all other ready tasks run, and lets glommio poll its io_urings for I/O. This takes a few microseconds.
+///
+/// glommio polls only when no task is ready. A task that woke itself directly would stay ready and prevent the poll.
+/// The calling task therefore sends its wake-up through io_uring (`bell.rs`), and sleeps until the executor receives
+/// it.
 pub async fn yield_now() {
     let local = Local::current();
     let turn = local.turn.get();
@@ -450,8 +452,8 @@ pub async fn yield_now() {
 #[derive(Debug, Default)]
 pub struct Shift {
     worked: Duration,
-    /// The value of [`Local::looks`] when the measurement began. If that counter has changed, glommio has polled its
-    /// rings since then, and `worked` restarts at zero.
+    /// A copy of the counter [`Local::looks`], taken when `worked` started counting. A different value in the counter
+    /// means that glommio has polled its io_urings since then. `worked` then restarts at zero.
     looks: u64,
 }
 
@@ -529,8 +531,8 @@ pub(crate) struct Local {
     yielding: RefCell<Vec<Waker>>,
     /// Counts how often [`YIELD_SLOT`] has been signaled. A task that has yielded resumes when this count changes.
     turn: Cell<u64>,
-    /// Counts how often the executor waited for its wake-up socket (`bell`) and was then woken through an io_uring. A
-    /// change in this count shows that glommio has polled its io_urings.
+    /// A counter that lets a task detect that glommio has polled its io_urings. It grows whenever a read of the wake-up
+    /// socket (`bell`) completes after waiting. Only such a poll can complete that read.
     looks: Cell<u64>,
     tasks: RefCell<BTreeMap<u64, glommio::Task<()>>>,
     next_task: Cell<u64>,
@@ -652,8 +654,8 @@ pub(crate) fn ring_for_room(bell: &Bell) {
 }
 
 async fn answer_bell(local: Rc<Local>, mut ear: UnixStream) {
-    // `ear` is one end of a socket pair, and the bell owns the other end. The bell outlives this task, so a read from
-    // `ear` never sees end of file.
+    // A read from `ear` never sees end of file. `ear` is one end of a socket pair. The other end belongs to the `Bell`
+    // that other threads use to wake this executor. That `Bell` outlives this task.
     let mut heard = [0; 64];
     loop {
         local.answer();

@@ -301,8 +301,8 @@ impl<T: Send> Receiver<T> {
 
     /// Takes up to `max` messages without waiting. Returns their number, which may be 0.
     ///
-    /// With a doorbell attached, any message sent after this call triggers a wake-up. A receiver that got fewer than
-    /// `max` messages can therefore safely sleep in its io_uring.
+    /// A thread that has called `attach_doorbell` can safely sleep in its io_uring once this returns fewer than `max`
+    /// messages. The inbox was empty at that point, and any later message wakes the thread.
     pub fn try_recv_many(&mut self, out: &mut Vec<T>, max: usize) -> Result<usize, Closed> {
         if self.slot.is_none() && matches!(self.shared.owner.get(), Some(Owner::Slot { .. })) {
             self.shared.waiting.store(true, Ordering::SeqCst);
@@ -352,8 +352,8 @@ impl<T: Send> Receiver<T> {
         }
     }
 
-    /// Makes future messages signal `bell`, for a thread that sleeps in an io_uring. The thread receives them with
-    /// [`Receiver::try_recv_many`].
+    /// Attaches `bell` to this inbox, so that new messages wake a thread that sleeps in an io_uring. The thread then
+    /// fetches the messages with [`Receiver::try_recv_many`].
     ///
     /// # Panics
     /// If the inbox is already bound to a task, a thread or another doorbell.
@@ -391,8 +391,9 @@ impl<T: Send> Receiver<T> {
                 return Err(Closed);
             }
             if is_over {
-                // This call returns the last messages. Wake the receiver, so that it calls again and gets `Closed`.
-                // Otherwise it could sleep forever, because closing the inbox wakes it only if `waiting` is set.
+                // The inbox is closed, but this call must return the last messages instead of `Closed`. Wake the
+                // receiver, so that it calls again and gets `Closed`. Otherwise it could sleep forever: if `waiting`
+                // was not set when the inbox closed, the close woke no one.
                 self.shared.wake_receiver();
             }
             break;
@@ -430,8 +431,9 @@ impl<T> Drop for Receiver<T> {
         // Drop the queue first, so that senders woken here find it disconnected.
         drop(self.queue.take());
         self.shared.wake_senders();
-        // Free the receiver's wake-up slot only if this thread runs the executor that owns the slot. If the receiver is
-        // dropped elsewhere, that executor is stopping or abandoned, so its slots are no longer needed.
+        // Return the receiver's wake-up slot to the executor that owns it. Only that executor's thread can do so. A
+        // receiver is dropped on another thread only when its executor is stopping or abandoned. The slot is then no
+        // longer needed.
         if let (Some(Owner::Slot { bell, slot }), Some(local), Some(_)) =
             (self.shared.owner.get(), Local::try_current(), self.slot)
             && Arc::ptr_eq(bell, local.bell())
@@ -441,7 +443,8 @@ impl<T> Drop for Receiver<T> {
     }
 }
 
-/// The doorbell slot that wakes a receiver whose thread sleeps in its own io_uring. Such a receiver uses no other slot.
+/// The slot that a `Doorbell` signals to wake the receiving thread, which sleeps in its own io_uring. A slot is a bit
+/// that identifies the source of a wake-up. The receiving thread uses no other slot, so a constant is enough.
 const DOORBELL_SLOT: u32 = 0;
 
 /// A handle that wakes a thread sleeping in its io_uring ([`Receiver::attach_doorbell`]). It can be cloned and used

@@ -1,9 +1,11 @@
 //! Finds the core that handles a disk's interrupts.
 //!
-//! A disk with one hardware queue (virtio-blk without multi-queue, old controllers) interrupts one fixed core. Waiting
-//! for disk I/O on another core costs an extra wake-up. On a virtual machine with 2 cores, that is 20 to 30 us for each
-//! of the two commands of a durable write. Disks with one queue per core (most NVMe) interrupt the submitting core, so
-//! any core will do.
+//! A disk with one hardware queue always interrupts the same core. Examples are virtio-blk without multi-queue, and old
+//! controllers. Waiting for disk I/O on another core costs an extra wake-up: 20 to 30 us on a 2-core virtual machine. A
+//! durable write pays this cost twice, once for the write and once for the sync.
+//!
+//! Most NVMe disks have one queue per core and interrupt the core that submitted the I/O. With those disks, any core
+//! will do.
 //!
 //! The data comes from /sys and /proc, and may be missing. The result can become stale if `irqbalance` moves the
 //! interrupt to another core. A stale result is harmless, except that disk I/O again costs the extra wake-up.
@@ -12,8 +14,9 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// The maximum depth of two searches in sysfs. One goes down through stacked devices (device mapper, software RAID) to
-/// the disk. The other goes up from the disk to its controller.
+/// Limits how many levels a search in sysfs may visit. The limit applies to two searches. The first goes down through
+/// stacked devices (device mapper, software RAID) to find the disk. The second goes up from the disk to find its
+/// controller.
 const DEPTH_MAX: usize = 4;
 
 /// Returns the core that handles the interrupts of the disk that holds `folder`, if exactly one core handles them. The
@@ -49,8 +52,8 @@ impl Places<'_> {
     }
 }
 
-/// Finds the disk whose hardware queues serve a block device. The search goes from a partition to its disk, and from a
-/// virtual device to its underlying device. Returns `None` if there are several underlying devices.
+/// Finds the disk that provides the hardware queues for `device`. If `device` is a partition or a virtual device, the
+/// search continues with the device underneath it. Returns `None` if a virtual device spans several devices.
 fn with_queues(mut device: PathBuf) -> Option<PathBuf> {
     for _ in 0..DEPTH_MAX {
         if device.join("mq").is_dir() {

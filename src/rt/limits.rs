@@ -31,8 +31,8 @@ pub fn open_files() -> io::Result<Limit> {
     get(libc::RLIMIT_NOFILE)
 }
 
-/// The process's limit on locked memory, in bytes. Each executor needs only 192 KiB, but still refuses to start if the
-/// limit is below 512 KiB.
+/// The process's limit on locked memory, in bytes. An executor refuses to start if this limit is below 512 KiB,
+/// although it needs only 192 KiB.
 pub fn locked_memory() -> io::Result<Limit> {
     get(libc::RLIMIT_MEMLOCK)
 }
@@ -145,8 +145,8 @@ fn set_turn(nanos: u64) {
 /// Pins this thread to `core`. Errors are ignored: the caller has just checked the core, and running on another one is
 /// only slower.
 fn pin(core: usize) {
-    // SAFETY: an all-zero cpu_set_t is valid. `core` came from such a set, so it is in range. The call only reads the
-    // set.
+    // SAFETY: an all-zero cpu_set_t is valid. The caller found `core` among the cores that the process may use, so it
+    // fits into a cpu_set_t. `sched_setaffinity` only reads `set`.
     unsafe {
         let mut set: libc::cpu_set_t = std::mem::zeroed();
         libc::CPU_SET(core, &mut set);

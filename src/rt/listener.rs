@@ -124,8 +124,8 @@ impl Listener {
     /// switch between a wildcard address and a specific one. Closing the old listener first would be unsafe: if the new
     /// bind then failed, the server would have no open port.
     pub fn bind_beside(&self, addr: SocketAddr, backlog: u32) -> Result<Self, BindError> {
-        // Both sockets need SO_REUSEPORT for the bind. Clear the option afterwards, so that no second server can bind
-        // the port.
+        // The bind works only if both sockets have SO_REUSEPORT set. Clear the option afterwards, so that no other
+        // server can bind to this port.
         let opened = self.socket.set_reuse_port(true).and_then(|()| Self::try_bind(addr, backlog, true));
         // Ignore errors: if setting the option worked, clearing it works too.
         let _ = self.socket.set_reuse_port(false);

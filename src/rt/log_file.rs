@@ -29,8 +29,8 @@ pub fn standard_output() -> io::Result<File> {
 
 /// Opens a file for appending, and creates it and its folder if they are missing. Pipes and devices are never rotated.
 ///
-/// On a regular file, each write appends all of its bytes or none, and `flush` syncs the file. Another program may
-/// rename, delete or truncate the file at any time.
+/// On a regular file, each write appends all of its bytes or none, and `flush` syncs the file. The returned writer
+/// keeps working if another program renames, deletes or truncates the file.
 ///
 /// # Errors
 /// If the file cannot be created or opened.
@@ -74,9 +74,11 @@ impl LogFile {
         Ok(metadata.len())
     }
 
-    /// Renames the file to the first backup (`.1`). Before that, `.1` becomes `.2`, `.2` becomes `.3`, and so on, up to
-    /// the first unused number. If all numbers are in use, the oldest backup is overwritten. A rotation that fails
-    /// halfway leaves an unused number, so the retry fills that gap and does not overwrite another backup.
+    /// Renames the log file to the first backup, `.1`. To make room, each older backup first moves up by one: `.1`
+    /// becomes `.2`, and so on. If all numbers are in use, this overwrites the oldest backup.
+    ///
+    /// Only the backups below the first unused number move. This matters when a rotation fails halfway and leaves a gap
+    /// in the numbers. The retry then fills the gap instead of overwriting another backup.
     fn rotate(&self, backups: u32) -> io::Result<()> {
         let backup = |number: u32| self.path.with_added_extension(number.to_string());
         let last = (1..backups).find(|number| !backup(*number).exists()).unwrap_or(backups);

@@ -35,8 +35,8 @@ impl Usage {
 /// The memory limits of this process.
 #[derive(Clone, Debug)]
 pub struct Memory {
-    /// The machine's memory in bytes, or a control group's limit if that is lower. The limit may come from an ancestor
-    /// group that this process cannot see.
+    /// The lower of two values, in bytes: the machine's memory, and the cgroup limit in `memory.stat`. That limit also
+    /// covers ancestor cgroups that this process cannot see.
     machine: u64,
     /// The files that hold the limits of the process's control groups. These limits may change at run time.
     groups: Vec<PathBuf>,
@@ -59,8 +59,8 @@ impl Memory {
         Some(Self { machine, groups, address_space, data })
     }
 
-    /// Compares three kinds of memory with their limits: resident memory, address space, and heap plus stacks. Returns
-    /// the usage and the limit of the kind that has the fewest bytes left. Each call reads a few small files.
+    /// Returns the usage and the limit for the kind of memory that has the fewest bytes left. Three kinds have their
+    /// own limits: resident memory, address space, and the total of heap and stacks. Each call reads a few small files.
     pub fn usage(&self) -> Option<Usage> {
         let [all, resident, shared, _, _, data] = sizes()?;
         let group = self.groups.iter().filter_map(|file| read_limit(file)).min().unwrap_or(u64::MAX);

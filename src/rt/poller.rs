@@ -1,8 +1,10 @@
 //! An epoll wrapper for the load generator. One thread waits on many plain sockets, with timeouts in nanoseconds.
 //!
-//! Events are edge-triggered. After an event, the caller must read until a read is short, and write until the socket is
-//! full. Waits use `epoll_pwait2` (Linux 5.11), which takes a timeout in nanoseconds. The milliseconds of `epoll_wait`
-//! are too coarse for requests that are due every few microseconds.
+//! Events are edge-triggered. After an event, the caller must read until it gets fewer bytes than it asked for.
+//! Likewise, it must write until the socket is full.
+//!
+//! The poller waits with `epoll_pwait2` (Linux 5.11), which takes a timeout in nanoseconds. `epoll_wait` takes
+//! milliseconds, which is too coarse for requests that are due every few microseconds.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};

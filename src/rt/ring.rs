@@ -3,16 +3,18 @@
 //! One thread owns the ring and sleeps in [`Disk::wait`]. It wakes when an operation completes or a message arrives in
 //! its inbox. For messages, the ring polls an eventfd (the [`Doorbell`]).
 //!
-//! **Durable writes** ([`Durability`]) use one of two methods, depending on the device. Most NVMe devices can write
-//! through their cache, because they support FUA (force unit access) or have no volatile cache. On those devices the
-//! write uses RWF_DSYNC, which needs only one command and one completion. On all other devices, the log thread calls
-//! fdatasync itself after the write. RWF_DSYNC would be slower there: the kernel finishes such a write in a per-core
-//! worker thread, which has to wait if its core is busy.
+//! **Durable writes** ([`Durability`]) use either RWF_DSYNC or fdatasync, depending on the device. RWF_DSYNC is used if
+//! the device supports FUA (force unit access) or has no volatile cache. That covers most NVMe devices. A durable write
+//! then needs only one command and one completion.
 //!
-//! The table shows the median time in µs to overwrite 4 KiB, one write at a time (2 cores, virtio-blk with a volatile
-//! cache and no FUA, ext4). The "idle" column measures 800 writes per method, with real-time priority. The "busy"
-//! column measures 600 writes per method, with the methods interleaved, while two CPU-bound threads and unrelated
-//! builds were running.
+//! On all other devices, the log thread writes and then calls fdatasync itself. RWF_DSYNC would be slower there,
+//! because the kernel finishes such a write in a per-core worker thread. That worker has to wait if its core is busy.
+//!
+//! The table shows the median time in µs to overwrite 4 KiB, one write at a time. The test machine had 2 cores and used
+//! ext4. Its virtio-blk disk had a volatile cache and no FUA.
+//!
+//! For the "idle" column, each method ran 800 writes with real-time priority. For the "busy" column, the methods took
+//! turns and ran 600 writes each. Two CPU-bound threads and unrelated builds provided the load.
 //!
 //! | method | idle | busy |
 //! |---|---|---|
@@ -24,11 +26,12 @@
 //! | blocking pwrite and fdatasync, without the ring | 91 - 111 | 125 |
 //! | write through the ring, without a sync (not durable) | 62 | 64 |
 //!
-//! Under load, plain system calls were the fastest way to write durably in these measurements. They complete on the
-//! caller's core, whereas a ring write completes in a worker thread on the core that handles the disk's interrupt. So
-//! if the device cannot write through its cache, a short durable write uses plain system calls and blocks the log
-//! thread. Blocking does no harm. Records that arrive meanwhile must wait for the next write anyway. Background
-//! operations that complete meanwhile (for a snapshot or a new segment) can be handled later.
+//! On devices that need fdatasync, a small durable write uses plain system calls instead of the ring. Under load, these
+//! calls were the fastest durable method in the table. They complete on the caller's core. A ring write instead
+//! completes in a worker thread, on the core that handles the disk's interrupt.
+//!
+//! The system calls block the log thread, but that does no harm. Records that arrive meanwhile must wait for the next
+//! write anyway. Background operations that complete meanwhile (for a snapshot or a new segment) can be handled later.
 //!
 //! Writes longer than `CALL_LEN_MAX` always use the ring. The log thread is then not blocked, and can compute the CRCs
 //! for its next write in the meantime. This overlap pays off only for long writes. For 100 KiB, the CRCs take just 20
@@ -106,8 +109,9 @@ pub struct Ring {
     files: BTreeMap<FileId, OpenFile>,
     next_file: u32,
     under_way: [Option<UnderWay>; UNDER_WAY_MAX],
-    /// Completed writes that still need a sync. Each element holds the file to sync and an index into the `done` list
-    /// that `collect` is filling. The index is used to add the sync's outcome to the write's completion.
+    /// Completed writes that still need a sync. Each element holds the file and the index of the write's `Completion`.
+    /// The index refers to the `done` list that `collect` is filling. After the sync, its duration and any error are
+    /// stored in that `Completion`.
     unsynced: Vec<(FileId, usize)>,
     /// Operations that completed synchronously and have not been collected.
     finished: Vec<Completion>,
@@ -219,7 +223,8 @@ impl Ring {
         let mut files = Vec::new();
         for entry in fs::read_dir(&here.path).map_err(failed)? {
             let Ok(file) = entry.map_err(failed)?.file_name().into_string() else { continue };
-            // Check only the server's own file names: the operator may keep unrelated files in the snapshot folder.
+            // A file counts as misplaced only if it has a name that the server itself uses. Other files are ignored,
+            // because the operator may keep unrelated files in the snapshot folder.
             let is_misplaced = match folder {
                 0 => is_beside_snapshots(&file),
                 _ => segment_sequence(&file).is_some() || file == MARKER_NAME,
@@ -437,8 +442,9 @@ impl Ring {
                 let result = match usize::try_from(result) {
                     Ok(written) if written == block.len() => Ok(()),
                     Ok(written) => {
-                        // A short write usually means a full disk. Write the rest, so that the kernel reports the
-                        // error. The rest is written without RWF_DSYNC, so a durable write now needs a separate sync.
+                        // A short write usually means a full disk, but it carries no error code. Write the remaining
+                        // bytes, so that the kernel reports the error. This second write does not use RWF_DSYNC, so a
+                        // durable write now needs a separate sync.
                         sync |= durable;
                         target.write_all_at(&block.bytes()[written..], offset + written as u64)
                     }
@@ -727,9 +733,10 @@ impl Disk for Ring {
             }
         };
         self.under_way[slot] = Some(UnderWay { token, what, since: Instant::now() });
-        // SAFETY: the path's bytes are on the heap, so moving the string does not move them. They stay in `under_way`
-        // until the completion. The directory stays open as long as the ring, and dropping the ring waits for the
-        // completion.
+        // SAFETY: the entry refers to a path or to a directory's descriptor, and both stay valid until the operation
+        // completes. `under_way` owns the path until then. The path's bytes are on the heap, so moving the string does
+        // not move them. The directory stays open until the ring is dropped, and the drop waits for the operation to
+        // complete.
         unsafe { self.push(&entry.user_data(slot as u64)) };
         self.enter(0).map_err(|error| disk_error("submit", ".", 0, &error))
     }
@@ -749,8 +756,8 @@ impl Disk for Ring {
         // The next `wait` reports any error.
         unsafe { libc::ppoll(awaited.as_mut_ptr(), awaited.len() as libc::nfds_t, &raw const until, std::ptr::null()) };
         if awaited[0].revents != 0 {
-            // Reset the eventfd, or the next pause would end at once. `wait` still sees the wake-up, because the bell
-            // also records it in its state bits.
+            // Reset the bell's eventfd, or the next pause would end at once. This does not lose the wake-up. The bell
+            // also records it in its state bits, where a later call to `wait` finds it.
             self.bell.silence();
         }
         self.bell.disarm();
@@ -801,15 +808,17 @@ fn check_aligned(offset: u64, block: &BlockBuf) -> u32 {
     u32::try_from(block.len()).expect("a write or read is shorter than 4 GiB")
 }
 
-/// Completes a read that has filled the first `filled` bytes of `buffer`. A read can be short even before the end of
-/// the file, so this reads the rest synchronously. Bytes after the end of the file are zeroed.
+/// Fills the rest of `buffer` synchronously after a read has returned only `filled` bytes. Such a short read can happen
+/// even in the middle of a file. If the file ends first, the remaining bytes are set to zero.
 fn finish_read(file: &File, offset: u64, buffer: &mut [u8], mut filled: usize) -> io::Result<()> {
     while filled < buffer.len() {
         match file.read_at(&mut buffer[filled..], offset + filled as u64) {
             Ok(0) => break,
             Ok(len) => filled += len,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            // The file ends within a block, and O_DIRECT rejects the unaligned read that follows. This is not an error.
+            // An unaligned `filled` means that the previous read reached the end of the file in the middle of a block.
+            // O_DIRECT then rejects the next read because of its offset, so this error only signals the end of the
+            // file.
             Err(_) if !filled.is_multiple_of(BLOCK_LEN) => break,
             Err(error) => return Err(error),
         }

@@ -29,9 +29,10 @@ impl Drop for Watch {
     }
 }
 
-/// Calls `react` for each SIGTERM, SIGINT and SIGHUP, on a thread called "signals". `react` may block. It is called
-/// again if a signal is repeated, so that an operator can force a shutdown. If SIGHUP was ignored at startup (nohup),
-/// it stays ignored.
+/// Calls `react` for each SIGTERM, SIGINT and SIGHUP, on a thread called "signals". `react` may block.
+///
+/// A repeated signal calls `react` again. The caller can thus shut down cleanly on the first signal, and exit at once
+/// on the second. If SIGHUP was ignored at startup, as under `nohup`, it stays ignored.
 pub fn watch(mut react: impl FnMut(Signal) + Send + 'static) -> io::Result<Watch> {
     let mut signals = Signals::new([SIGTERM, SIGINT])?;
     if !is_ignored(SIGHUP)? {

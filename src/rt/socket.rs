@@ -5,9 +5,9 @@
 //! kernel's buffer is full. Reads and writes are independent: a task that waits for requests does not block a task that
 //! writes responses.
 //!
-//! glommio's stream type does the polling. It calls recv(2) first, and queues the next poll as soon as a read does not
-//! fill the buffer. So a read costs one system call, plus one ring entry for the poll. The ring entry needs no system
-//! call of its own, because the executor submits all queued entries together anyway.
+//! A read costs only one system call. glommio's stream type, which does the polling, first calls recv(2). If the data
+//! does not fill the buffer, glommio immediately queues the next poll in the ring. That poll needs no system call of
+//! its own, because the executor submits all queued entries together anyway.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -36,8 +36,8 @@ thread_local! {
 /// A TCP connection. The tasks of one executor share it through an `Rc`. At any time, at most one task reads and at
 /// most one task writes.
 ///
-/// Dropping a stream explicitly shuts the connection down. Without that shutdown, a pending poll in the io_uring would
-/// keep the socket and its connection open until the ring releases the socket.
+/// When a stream is dropped, it calls `shutdown` on its socket. Closing the descriptor is not enough, because a pending
+/// poll in the io_uring also holds the socket. The connection would stay open until the ring releases the socket.
 #[derive(Debug)]
 pub struct Stream {
     stream: RefCell<TcpStream>,

@@ -36,8 +36,8 @@ const FILES_TOLD_PAUSE: Duration = Duration::from_secs(60);
 /// Delay before retrying a port that could not be opened.
 const BIND_PAUSE: Duration = Duration::from_secs(1);
 
-/// The timeout of the wait for an address change, used when no port is waiting to be opened. The value is arbitrary,
-/// because the wait just starts again after the timeout.
+/// How long the acceptor waits for an address change when it has no port to retry. The value is arbitrary: after the
+/// timeout, the acceptor simply waits again.
 const LONG: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// This server's client addresses, from its `server.N` line in the ensemble's configuration. If a field is `None`, the
@@ -127,10 +127,11 @@ impl Doorman {
         }
     }
 
-    /// Moves the plaintext port or the TLS port to a new address. The old port stays open until the new one is open, so
-    /// that a wrong address in a reconfiguration cannot lock out this server's clients. If this server has no port of
-    /// that kind, the address is ignored. An address alone is not enough to add a port: TLS, for example, needs further
-    /// settings.
+    /// Moves the plaintext port or the TLS port to a new address. The old port stays open until the new one is open. A
+    /// wrong address in a reconfiguration therefore cannot lock out this server's clients.
+    ///
+    /// If this server has no port of that kind, the function ignores the address. It cannot add a port, because that
+    /// takes more than an address: TLS, for example, needs further settings.
     async fn move_to(&mut self, place: &HostPort, is_secure: bool) -> Result<(), String> {
         let Some(index) = self.open.iter().position(|open| (open.door == Door::Secure) == is_secure) else {
             tracing::warn!(
@@ -207,9 +208,9 @@ impl Limits {
     }
 }
 
-/// A drop guard for a connection that already counts towards the connection limits but has not reached its shard yet.
-/// If the client port's address changes while the connection is in this state, the accepting task is dropped together
-/// with the connection. The guard then removes the connection from the counts.
+/// A drop guard that removes a connection from the connection counts if it never reaches its shard. The accepting task
+/// counts a connection first, and then passes it to a shard. Between these steps, a change of the client port's address
+/// can cancel the task, which drops the connection.
 struct Counted<'a> {
     shared: &'a SharedCounts,
     shard: u8,

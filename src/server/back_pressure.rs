@@ -1,20 +1,22 @@
 //! Decides how a shard treats a client that does not read its responses. This module does no I/O, so the simulator can
 //! run it too.
 //!
-//! A client may send many requests before it reads the first response. A client that reads slowly also keeps sending
-//! pings. So the shard applies back-pressure in steps.
+//! The shard applies back-pressure in steps. It cannot simply stop reading from the client, for two reasons. First, a
+//! client may send many requests before it reads the first response. Second, a client that reads slowly still sends
+//! pings, which the shard must notice.
 //!
-//! At 1 MiB of unsent responses, the shard stops executing the client's requests, but still reads and buffers up to 8
-//! MiB of requests. If the client fills that buffer too, it is probably waiting to finish sending before it reads. To
-//! avoid a deadlock, the shard then executes requests again, until 16 MiB of responses are unsent. Further requests
-//! stay unread in the socket, but their arrival still counts as a heartbeat.
+//! At 1 MiB of unsent responses, the shard stops executing the client's requests. It still reads them, and buffers up
+//! to 8 MiB. A client that fills this buffer probably wants to send all its requests before it reads any response. To
+//! avoid a deadlock, the shard then executes requests again, until the unsent responses reach 16 MiB.
+//!
+//! After that, new requests stay unread in the socket. Their arrival still counts as a heartbeat.
 
 /// A connection's requests are not executed while this many response bytes are unsent.
 const OUT_PAUSE_BYTES: usize = 1 << 20;
 
-/// A higher limit on the bytes of unsent responses. It applies to a client that also has [`READ_AHEAD_MAX`] bytes of
-/// requests waiting. Such a client probably sends all its requests before it reads a response. With the normal limit,
-/// the client and the server would wait for each other forever.
+/// The higher limit on unsent response bytes for a client that has [`READ_AHEAD_MAX`] bytes of requests waiting. Such a
+/// client probably sends all its requests before it reads a response. With the normal limit, the server would wait for
+/// the client to read. The client would wait for the server to read, so both would be stuck.
 const OUT_AHEAD_BYTES: usize = 16 << 20;
 
 /// Maximum bytes of requests that are read ahead while the client is not reading its responses.
@@ -42,9 +44,9 @@ impl BackPressure {
         self.pauses_requests() && self.read_ahead < READ_AHEAD_MAX
     }
 
-    /// Whether new data has reached the client's socket while its requests are paused. The new data shows that the
-    /// client is alive. The callback `has_unread_news` checks the socket. That check costs a system call, so it runs
-    /// only while the requests are paused.
+    /// Whether the client has sent new data while its requests are paused, which shows that the client is alive. The
+    /// callback `has_unread_news` checks the socket for such data. It costs a system call, so it is called only during
+    /// a pause.
     #[inline]
     pub fn has_unread_heartbeat(self, has_unread_news: impl FnOnce() -> bool) -> bool {
         self.pauses_requests() && has_unread_news()

@@ -1,10 +1,12 @@
 //! Uses an anonymous file to buffer a stream that is produced faster than the receiver reads it.
 //!
-//! A snapshot is serialized from one version of the tree. That version keeps its data in memory even after later writes
-//! have replaced the data, so the version must be released soon. But a learner may need minutes to receive the
-//! snapshot. So the snapshot is serialized at full speed, and the unsent part goes to a file. A fast learner never
-//! needs the file. If the file system lacks anonymous files or free space, the stream is produced at the learner's
-//! pace.
+//! The file saves memory while a learner receives a snapshot, which can take minutes. A snapshot is serialized from one
+//! version of the tree. Until that version is released, it keeps old data in memory, even if later writes have replaced
+//! the data. To release the version early, the server serializes the snapshot at full speed and writes the unsent part
+//! to the file.
+//!
+//! A fast learner never needs the file. If the file system lacks anonymous files or free space, the server serializes
+//! at the learner's pace instead.
 
 use std::io;
 use std::path::{Path, PathBuf};

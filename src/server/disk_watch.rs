@@ -42,13 +42,15 @@ impl DiskWatch {
     }
 }
 
-/// Detects disk operations that hang. It runs on the replica's thread. It also decides which slow operations to count
-/// in the metrics, so that one stall is counted only once.
+/// Detects disk operations that hang. This check runs on the replica's thread. One disk stall can slow down several
+/// operations. This type therefore also tracks which slow operations overlap in time, so that the metrics count each
+/// stall only once.
 #[derive(Debug)]
 pub struct HangWatch {
     threshold: Duration,
-    /// The last hanging operation that caused a warning. The first value is its start time. The second is how long it
-    /// must have lasted before the warning is repeated.
+    /// Decides when to repeat the warning about a hanging operation. The first value is the start time of the operation
+    /// that caused the last warning. The second is how long that operation must have been running before the warning is
+    /// repeated.
     told: Option<(u64, Duration)>,
     /// Operations that began before this instant belong to a stall that was already counted.
     counted_until: Instant,
@@ -96,9 +98,9 @@ pub struct SlowOperations {
     threshold: Duration,
     quiet_until: Instant,
     unsaid: u64,
-    /// The start and end of the log core's last slow step. They are kept until `settled` reports the step. If a slow
-    /// log write completes first, the same disk stall caused both delays. This field is then cleared, and only the
-    /// write is reported.
+    /// The start and end of the log core's last slow step, until `settled` logs a warning about it. If a slow log write
+    /// completes first, one disk stall has delayed both the step and the write. `written` then clears this field, so
+    /// that the stall is reported only once.
     step: Option<Range<Instant>>,
 }
 
@@ -226,8 +228,8 @@ mod tests {
         assert!(hangs.note_slow(ended..ended + 30 * MS), "the next slow operation is counted");
     }
 
-    /// One disk stall delays both a step of the log core and an earlier write that is still in flight. The stall must
-    /// count once, whichever operation the replica notices first.
+    /// A disk stall must count only once, even if it delays two operations. Here it delays a write that is in flight,
+    /// and a later step of the log core. The replica may notice either delay first.
     #[test]
     fn operations_that_share_a_stall_count_once_in_any_order() {
         let (write, step) = (Instant(5_000_000), Instant(5_000_300));

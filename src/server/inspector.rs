@@ -49,7 +49,8 @@ impl Inspector {
     /// Returns the server's health. The call gives the server's threads no work, and does not wait for them.
     pub fn health(&self) -> Health {
         let shared = &self.shared;
-        // Read the clock first. If it were read last, a delay here could make a healthy server look unresponsive.
+        // Read the clock first, and only then check when the threads were last active. In the opposite order, a delay
+        // between the two steps would count as inactivity. A healthy server could then look unresponsive.
         let now = clock::now();
         let health = shared.vitals.health(shared.lease.until(), now);
         let is_stopping = shared.is_stopping.load(Ordering::Relaxed) || self.shards[0].is_closed();
@@ -61,8 +62,9 @@ impl Inspector {
         }
     }
 
-    /// Collects the data that the four-letter command `word` needs. For `srst` and `crst`, it also resets the
-    /// statistics. The whitelist does not apply. The server answers in every role, even during an election.
+    /// Collects the data for the four-letter command `word`. The commands `srst` and `crst` also reset the statistics.
+    /// This works even if `word` is not in the whitelist of four-letter commands. It also works in every server role,
+    /// even during an election.
     ///
     /// Each call costs the shards some work, so the caller must limit how often it calls this function.
     ///

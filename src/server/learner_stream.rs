@@ -30,8 +30,9 @@ const STATE_PIECE_BYTES: usize = 1 << 20;
 /// stream. Each stream takes a thread, a few megabytes and one of the executor's 64 inboxes.
 const STREAMS_MAX: usize = 32;
 
-/// The stream limit for a learner of this rank (voter, observer or unknown server). The learner gets a stream only
-/// while the number of running streams, of all ranks together, is below this limit.
+/// The stream limit for a learner of this rank: voter, observer or stranger (a server outside the configuration). The
+/// learner gets a new stream only if the total number of running streams, for all ranks, is below this limit. Observers
+/// and strangers have lower limits, so that some streams always remain for voters.
 const fn streams_max(rank: LearnerRank) -> usize {
     match rank {
         LearnerRank::Voter => STREAMS_MAX,

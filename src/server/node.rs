@@ -54,11 +54,14 @@ const DOORMAN_INBOX_MAX: usize = 64;
 /// Capacity of the log thread's inbox, which must never fill up. The log thread blocks when the replica's inbox is
 /// full. If the replica could also block on the log thread's inbox, the two could deadlock.
 ///
-/// The capacity covers the worst case, a hanging disk. A follower then keeps sending one batch to this inbox per turn
-/// of its event loop. A leader does the same if its followers alone form a quorum. But the replica sends a batch only
-/// if the log has granted disk space for it, and the log grants at most two segments. Each batch uses at least one disk
-/// block, so the number of blocks in two segments bounds the number of batches. The extra 1024 slots are for the few
-/// other commands. Unused capacity takes no memory.
+/// The inbox is sized for the worst case, in which the disk hangs. A follower then keeps adding one batch per turn of
+/// its event loop. So does a leader whose followers form a quorum without it.
+///
+/// The number of these batches is still bounded. The replica sends a batch only after the log has granted disk space
+/// for it. The log grants at most two segments, and each batch uses at least one disk block. So the inbox needs one
+/// slot for each block of two segments.
+///
+/// The extra 1024 slots are for the few other commands. Unused slots take no memory.
 const LOG_INBOX_MAX: usize = 2 * (SEGMENT_LEN_MAX as usize / BLOCK_LEN) + 1024;
 
 /// The scheduler's time slices for threads that share a core. If a thread wakes up and has a shorter slice than the
@@ -100,8 +103,9 @@ const EMBEDDED_RING_DEPTH: usize = 256;
 pub(super) enum Hosting {
     /// The process runs this one server until it exits.
     Dedicated,
-    /// The process may start and stop many servers. The replica runs on the first shard's executor. That executor has
-    /// small io_uring queues, and a server that starts later reuses it.
+    /// The process may start and stop many servers, so each server uses few resources. The replica shares the first
+    /// shard's executor, which has small io_uring queues. When the server stops, that executor is kept for a later
+    /// server to reuse.
     Embedded,
 }
 
@@ -174,8 +178,10 @@ fn history(options: HistoryOptions, zxid: Zxid, records: Vec<(Zxid, Bytes)>) -> 
 
 /// Makes the limits on log records, transactions and proposals agree with each other.
 fn align_lengths(options: &mut Options) {
-    // An ensemble member must be able to log any record that other servers accept. A standalone server only needs room
-    // for one request: one record, plus a second if the request upgrades a local session to a global one.
+    // `record_len` is the number of bytes that the log must have room for, even when low disk space shortens its
+    // segments. An ensemble member needs room for the largest record, because other servers may accept one. A
+    // standalone server needs room only for one request. A request writes one record, or two if it upgrades a local
+    // session to a global one.
     let record_len = match &options.ensemble {
         Some(_) => options.storage.record_len_max,
         None => options.pipeline.txn_bytes_max.saturating_add(2 * TXN_OVERHEAD_BYTES),

@@ -40,9 +40,9 @@ pub struct Options {
     pub recovery_threads: usize,
     /// The server's id, which forms the top byte of its session ids.
     pub server_id: ServerId,
-    /// Whether to allow session passwords that cannot be derived from the session id (see `session::password`). If any
-    /// member disables this option, the ensemble uses Apache's passwords. Anyone who knows the session id can compute
-    /// those.
+    /// Whether session passwords may be derived from a secret key (see `session::password`). If any member disables
+    /// this option, the whole ensemble derives passwords from the session id alone, as Apache does. Anyone who knows a
+    /// session's id can then compute its password.
     pub session_keys: bool,
     /// Assignment of threads to cores.
     pub cores: Cores,
@@ -302,8 +302,8 @@ pub struct ShardOptions {
     /// stops reading from connections that would add more.
     pub queued_bytes_max: usize,
     /// Each shard's share of a server-wide memory limit, in bytes. The limit covers unsent responses, unsent events and
-    /// incomplete requests. A shard may exceed its share as long as the whole server stays within the limit. If both
-    /// the share and the limit are exceeded, the shard closes its connection with the largest backlog.
+    /// incomplete requests. A shard may exceed its share as long as the whole server stays within the limit. Once the
+    /// server exceeds the limit, a shard that is over its share closes the connection with the largest backlog.
     pub held_bytes_max: usize,
     /// How many watches a shard may visit without serving its other clients. If a batch triggers more, the shard fires
     /// the rest in slices. Must be at least 1.

@@ -26,8 +26,8 @@ use crate::tree::{self, Version};
 /// The file name of an uploaded snapshot that has not been verified yet.
 const UPLOAD: &str = "restore.upload";
 
-/// The name prefix of an upload that has been verified. The rest of the name encodes the ids that were chosen for this
-/// restore ([`Plan`]), so that an attempt after a crash uses the same ids.
+/// The file name of a verified upload starts with this prefix. The rest of the name holds the history id and the log id
+/// for this restore ([`Plan`]). If a crash interrupts the restore, the next attempt therefore uses the same ids.
 const STAGED: &str = "restore.staged.";
 
 /// The snapshot file may be no larger than the free memory divided by this number. The limit is needed because

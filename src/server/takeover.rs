@@ -95,9 +95,10 @@ impl ApacheFolders {
     }
 }
 
-/// Decides whether to use this server's own data folder or Apache's. Returns `None` if Apache's folder has no data. If
-/// `wants_end` is set, this server's folder is read even when the decision does not require it, so that [`Judged::own`]
-/// is filled in.
+/// Decides whether to use this server's own data folder or Apache's. Returns `None` if Apache's folder has no data.
+///
+/// Set `wants_end` to find out where the history in this server's folder ends ([`Judged::own`]). Without that flag, the
+/// function reads this history only if the decision depends on it.
 ///
 /// # Errors
 /// If either folder cannot be read.
@@ -120,7 +121,8 @@ pub fn judge(options: &Options, apache: &ApacheFolders, wants_end: bool) -> Resu
     Ok(Some(Judged { decision, apache, own }))
 }
 
-/// Finds the end of the history in our folder. Returns `None` if the folder has no data.
+/// Finds where the history ends in this server's own data folder, not in Apache's. Returns `None` if that folder has no
+/// data.
 fn own_end(disk: &mut dyn crate::storage::disk::Disk, options: &Options) -> Result<Option<OwnEnd>, StorageError> {
     let how = recovery::Options {
         history_records_max: 1,
@@ -184,8 +186,9 @@ pub fn how_to_read(options: &Options, trusts_empty: bool) -> folder::Options {
     folder::Options { tree: options.tree, damage, trusts_empty }
 }
 
-/// Exports this server's data in Apache's formats to `target`. The callback `finish` must then replace Apache's
-/// previous folders (`old`) with the new files. Afterwards the export is recorded in the `origin` file.
+/// Exports this server's data to `target`, in Apache's formats. `old` names the folders that Apache used before. After
+/// writing the new files, this function calls `finish`, which must replace those folders with the new files. Finally,
+/// this function records the export in the `origin` file.
 ///
 /// # Errors
 /// If our folder is in use or damaged, or the new files cannot be written.

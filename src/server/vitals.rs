@@ -126,8 +126,9 @@ const fn role(standing: Standing) -> Option<Role> {
     }
 }
 
-/// Lists the problems that a health check reports only as warnings. The server still counts as ready, because clients
-/// can still read. Clients must also be able to connect, so that they can delete znodes to free memory.
+/// Lists the problems that a health check reports only as warnings. With these problems the server still counts as
+/// ready, because clients can still read. If memory is low, clients must also be able to connect, so that they can
+/// delete znodes to free memory.
 fn warnings(condition: &Condition) -> Vec<String> {
     let has_diverged = condition.ensemble.as_ref().is_some_and(|ensemble| ensemble.digest_mismatches > 0);
     let all = [

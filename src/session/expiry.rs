@@ -1,9 +1,12 @@
 //! Expires sessions in buckets of one tick (Apache's `ExpiryQueue`). Each deadline is rounded up to the end of its
 //! bucket, so a session gets at most one extra tick. Sessions expire one bucket at a time.
 //!
-//! Client activity (a touch) only records the new deadline in the session. The session moves to its new bucket later,
-//! when the old bucket is due. If the deadline becomes earlier, the session is added to the earlier bucket at once, and
-//! its entry in the old bucket becomes stale. An entry is stale if its bucket differs from the session's `filed` field.
+//! Client activity (a touch) usually does not move a session to another bucket. It only records the new deadline in the
+//! session. The session moves later, when its old bucket is due.
+//!
+//! The exception is a new deadline that falls in an earlier bucket. The session is then added to that bucket at once,
+//! and its `filed` field records that bucket. The entry in the old bucket remains, but is stale because it no longer
+//! matches `filed`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -10,9 +10,9 @@
 //! sessions and report client activity to the leader (`LearnerSessionTracker`). The leader's table includes uncommitted
 //! changes. A [journal](Sessions::committed) can undo them when the leader steps down.
 //!
-//! Closing a session with very many ephemerals takes several transactions. The first one sets the session's timeout to
-//! [`ENDING_MS`], and the log and snapshots store that value. Such a session never becomes live again. If a restart or
-//! a leader change interrupts the close, the session expires at once.
+//! Closing a session with very many ephemerals takes several transactions. The first one marks the session as partly
+//! closed, by setting its timeout to [`ENDING_MS`]. The log and snapshots store this mark, so the session can never
+//! become live again. If a restart or a leader change interrupts the close, the session then expires at once.
 
 mod expiry;
 mod journal;
@@ -36,14 +36,16 @@ use crate::time::{Instant, WallTime};
 pub struct Owner(pub u64);
 
 impl Owner {
-    /// The bits that mark an owner as the link to a learner. A link cannot be confused with a client connection, even
-    /// if the connection has these bits set too. Bits 32 to 55 are zero for a link, but hold a nonzero generation
-    /// number for a client connection.
+    /// Marks an owner as the link to a learner, by setting the top byte. The owner value of a client connection may
+    /// have the same top byte, so bits 32 to 55 tell the two apart. These bits are zero for a link. For a client
+    /// connection, they hold its generation number, which is never zero.
     const LEARNER: u64 = 0xFF << 56;
 
-    /// When a session moves to another server, the leader gives this placeholder owner to the queued requests that the
-    /// old server forwarded. Those requests then fail, even if the session moves back before they are processed. The
-    /// value cannot belong to a real connection, because no connection has the slot number 2^32 - 1.
+    /// A placeholder owner that makes a queued request fail with "session moved". When a session moves to another
+    /// server, the leader may still hold requests that the old server forwarded. It sets their owner to this value, so
+    /// they fail even if the session moves back in the meantime.
+    ///
+    /// No real connection has this value, because no connection has the slot number 2^32 - 1.
     pub const MOVED: Self = Self(u64::MAX);
 
     /// A placeholder owner for a request that a learner forwarded without permission. The leader rejects such a
@@ -85,7 +87,8 @@ struct Session {
     touched: bool,
     /// The session's deadline, rounded up to a bucket; see [`ExpiryQueue`].
     expires: u64,
-    /// The expiry bucket that currently holds the session. It is never later than `expires`. On a learner the value is
+    /// The expiry bucket that currently holds the session. It can be earlier than `expires`, because extending the
+    /// deadline does not move the session at once. It is never later than `expires`. On a learner the value is
     /// [`UNFILED`].
     filed: u64,
 }
@@ -94,9 +97,9 @@ struct Session {
 /// one packet, even if the leader is an Apache server. Apache's packet size limit allows about 170,000 sessions.
 const TOUCHED_MAX: usize = 1 << 16;
 
-/// The value of `filed` for a session that is in no expiry bucket, such as any session on a learner. The value 0 keeps
-/// the session out of the expiry queue. Rescheduling moves a session only if the new bucket is earlier than `filed`,
-/// and no bucket is earlier than 0.
+/// The value of `filed` for a session that is in no expiry bucket, such as any session on a learner. The value is 0 so
+/// that rescheduling never puts such a session into the expiry queue. Rescheduling moves a session only to a bucket
+/// that is earlier than `filed`, and no bucket is earlier than 0.
 const UNFILED: u64 = 0;
 
 /// One session in the output of `dump`.
@@ -149,8 +152,9 @@ pub enum Duty {
 /// Apache's `ephemeralOwner` value for container znodes. It is never used as a session id.
 const CONTAINER_OWNER: i64 = i64::MIN;
 
-/// The first session id of a server that starts now. The id has the server's id in the top byte, then the time, then
-/// zeros (Apache's `SessionTrackerImpl.initializeNextSessionId`, ZOOKEEPER-1622).
+/// The first session id for a server that starts at `now`. The top byte holds the server id, the next 40 bits hold the
+/// time, and the low 16 bits are zero. This is the layout of Apache's `SessionTrackerImpl.initializeNextSessionId`
+/// (ZOOKEEPER-1622).
 ///
 /// Apache uses the time since boot. This uses the wall clock, so that ids are not reused after a reboot.
 pub const fn first_id(server: ServerId, now: WallTime) -> SessionId {
@@ -185,8 +189,9 @@ impl Sessions {
         self.duty
     }
 
-    /// Switches to leader mode. Every timeout restarts, because client activity during the election is unknown (Apache
-    /// builds a new tracker from the committed sessions). Sessions have no owner until their clients return.
+    /// Switches to leader mode. The timeout of every session restarts, because the new leader does not know which
+    /// clients were active during the election. Apache does the same: it builds a new session tracker from the
+    /// committed sessions. A session has no owner until its client reconnects.
     pub fn lead(&mut self, now: Instant) {
         self.rest(Duty::Leader);
         for (id, session) in &mut self.by_id {
@@ -206,8 +211,9 @@ impl Sessions {
     }
 
     /// Switches to the mode `duty`, and resets all state of the previous mode, such as the expiry queue and the owners.
-    /// A closing session becomes live again. The exception is a partly closed session: its close takes several
-    /// transactions, and the first one has been applied.
+    ///
+    /// Sessions that were marked as closing become live again, except for partly closed ones. Closing a session can
+    /// take several transactions. The session is partly closed once the first of them has been applied.
     fn rest(&mut self, duty: Duty) {
         self.duty = duty;
         self.queue.clear();
@@ -243,9 +249,9 @@ impl Sessions {
         is_new
     }
 
-    /// Starts to close a session whose close takes several transactions. `zxid` is the first transaction, and the
-    /// caller must create the remaining ones. Returns the session's owner. The session does not [expire](Self::expire)
-    /// during the close, unless a restart or a leader change interrupts the close.
+    /// Starts to close a session in several transactions, and returns the session's owner. `zxid` is the first
+    /// transaction, and the caller must create the remaining ones. The session does not [expire](Self::expire) in the
+    /// meantime. But if a restart or a leader change interrupts the close, the session expires at once.
     pub fn begin_end(&mut self, zxid: Zxid, id: SessionId) -> Option<Owner> {
         self.journal(zxid, id);
         let session = self.by_id.get_mut(&id)?;
@@ -281,8 +287,9 @@ impl Sessions {
         self.journal.clear();
     }
 
-    /// All sessions as of transaction `zxid`, unordered, for a snapshot of the tree at the same zxid. The journal must
-    /// still hold the undo information for all later transactions.
+    /// Returns the sessions that existed right after transaction `zxid`, in no particular order. A snapshot of the tree
+    /// at `zxid` needs this list. The function uses the journal to undo later changes, so the journal must still hold
+    /// all of them.
     ///
     /// # Panics
     /// If a later transaction that changed the table is already [committed](Self::committed).
@@ -502,8 +509,9 @@ impl Sessions {
     pub fn expire_next(&mut self, now: Instant) -> Option<SessionId> {
         while let Some((bucket, id)) = self.queue.pop_due(now) {
             let Some(session) = self.by_id.get_mut(&id) else { continue };
-            // Skip stale bucket entries, and sessions that are already being closed. The exception is a partly closed
-            // session (`ENDING_MS`): a restart or leader change interrupted its close, so it must expire now.
+            // Skip the entry if its session is no longer in this bucket. Also skip a session that is already being
+            // closed, unless it is marked with `ENDING_MS`. Such a session is in a bucket only if a restart or leader
+            // change interrupted its close, so it must expire now.
             let ends_anyway = session.closing && session.timeout_ms != ENDING_MS;
             if ends_anyway || session.filed != bucket {
                 continue;

@@ -5,15 +5,17 @@
 //! of every ephemeral. So any client can compute the password of another client's session, and take over or close that
 //! session.
 //!
-//! Therefore the members of an ensemble share a random key ([`SessionKey`]), provided that all of them support it.
-//! While a key is active, a new session's password is derived from the key and the session id. That id encodes the
-//! key's generation number. Sessions created without a key use Apache's password, so sessions from before an upgrade
-//! stay valid.
+//! To prevent this, the members of an ensemble share a random key ([`SessionKey`]), provided that all of them support
+//! keys. While a key is active, a new session's password is derived from the key and the session id. Keys are numbered,
+//! and the session id contains the key's number (its *generation*). Sessions created without a key use Apache's
+//! password, so sessions from before an upgrade stay valid.
 //!
-//! The leader withdraws the key when a server without support for keys joins. After that, a session that was created
-//! with the key accepts both its key-derived password and Apache's password. Its client receives Apache's password when
-//! it next connects. If a key is activated again later, it has a new generation number, which the ids of new sessions
-//! encode.
+//! If a server without key support joins, the leader *withdraws* the key: new sessions get Apache's password again. A
+//! session that was created with the key then has two valid passwords, the key-derived one and Apache's. Its client
+//! receives Apache's password when it next connects.
+//!
+//! The leader may activate a key again later. That key gets a new generation number, and the ids of new sessions encode
+//! this number.
 
 use sha2::{Digest, Sha256};
 
@@ -67,9 +69,12 @@ impl Passwords {
         }
     }
 
-    /// Whether `given` is a valid password for the session. If the leader has withdrawn the session key, a session
-    /// created with that key accepts both the password derived from the key and Apache's password. The client may have
-    /// received either.
+    /// Whether `given` is a valid password for the session.
+    ///
+    /// Usually only one password is valid, but a session can have two. A session that is created while the session key
+    /// is in use gets a password derived from that key. The leader stops using the key when a server without support
+    /// for keys joins. From then on, the client receives Apache's password when it reconnects. The client may therefore
+    /// hold either password, so both are accepted.
     pub fn accept(self, session: SessionId, given: &[u8]) -> bool {
         match self.0 {
             Some(key) if is_protected_by(&key, session) => is_equal(&keyed_password(&key, session), given),
@@ -91,10 +96,11 @@ fn keyed_password(key: &SessionKey, session: SessionId) -> Password {
     *hash.first_chunk().expect("SHA-256 has more bytes than a password")
 }
 
-/// The bit pattern that marks a session id as containing a key generation: the two bits below the server id are `01`.
-/// In ids without a key generation, these two bits are part of a timestamp, so they could be `01` by accident. For ids
-/// from Apache, that happens only after nine years of uptime. For ids from earlier releases of this server, it happens
-/// only in the year 2048.
+/// Marks a session id that contains the generation number of the session key. In such an id, the two bits below the
+/// server id are `01`.
+///
+/// Other ids use these two bits for a timestamp, so they could look marked by accident. Apache's ids do so only after
+/// nine years of uptime. The ids from earlier releases of this server do so only in the year 2048.
 const MARK: u64 = 0b01 << 54;
 const MARK_MASK: u64 = 0b11 << 54;
 /// Position of the six generation bits.
@@ -106,8 +112,8 @@ pub const fn generation_of(session: SessionId) -> Option<u8> {
     if id & MARK_MASK == MARK { Some((id >> GENERATION_SHIFT) as u8 & 0x3F) } else { None }
 }
 
-/// Allocates ids that consist of the server id, the key generation, and a 48-bit counter initialized from the start
-/// time.
+/// Allocates session ids while a session password key is active. An id contains the server id, the generation number of
+/// the key, and a 48-bit counter. The counter's first value is derived from the server's start time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct KeyedIds {
     server: u64,
@@ -117,9 +123,11 @@ pub(super) struct KeyedIds {
 impl KeyedIds {
     const LOW: u64 = (1 << GENERATION_SHIFT) - 1;
 
-    /// Creates an allocator with the server id and the start time that are encoded in `first`
-    /// ([`first_id`](super::first_id)). Ids stay unique across restarts as long as the server creates at most 256
-    /// sessions per millisecond, averaged over its uptime.
+    /// Creates an allocator. It takes the server id and the start time from the session id `first`
+    /// ([`first_id`](super::first_id)).
+    ///
+    /// The counter begins at the start time in milliseconds, multiplied by 256. So ids stay unique across restarts if
+    /// the server creates at most 256 sessions per millisecond on average.
     pub(super) const fn new(first: SessionId) -> Self {
         let first = first.0.cast_unsigned();
         Self { server: first & !(u64::MAX >> 8), next: (first >> 16 << 8) & Self::LOW }

@@ -5,9 +5,9 @@
 //! `rt` implements the interface with io_uring and O_DIRECT. Tests use a simulated disk that loses, tears and corrupts
 //! data.
 //!
-//! Most reads and directory operations are rare, so they are blocking calls. Writes and slow operations are
-//! asynchronous: [`Disk::submit`] or [`Disk::submit_names`] starts them, and [`Disk::wait`] returns their results.
-//! Appends, snapshots and segment preparation can therefore overlap.
+//! Reads and directory operations are rare, so most of them are blocking calls. Writes and slow operations are
+//! asynchronous: [`Disk::submit`] or [`Disk::submit_names`] starts them, and [`Disk::wait`] returns their results. Log
+//! appends, snapshot writes and the preparation of new segments can therefore overlap.
 //!
 //! An implementation guarantees only the following:
 //! - Data survives a power failure after the [`Completion`] of a sync, or of a write with `durable: true`.

@@ -243,8 +243,8 @@ impl DurableTree {
         self.get(path).map(|(_, stat)| stat)
     }
 
-    /// Replaces a znode's data. `version` is the new version and must be the current version plus one. This rejects a
-    /// writer that has not seen the current data.
+    /// Replaces a znode's data. `version` is the version that the znode will have afterwards, so it must be the current
+    /// version plus one. This check rejects a writer that has not seen the current data.
     ///
     /// # Errors
     /// See [`OperationError`]. Durability is guaranteed only on success.

@@ -6,13 +6,16 @@
 //! overwritten in place. All data of a copy fits in one sector. A save is reported as complete when both files are
 //! durable.
 //!
-//! A crash between the two writes leaves one old and one new copy. Either value is safe, because the save was not
-//! reported as complete. The greater value is used, because epochs normally only grow. A corrupted or missing copy is
-//! repaired from the other. If files exist but none is valid, reading fails.
+//! A crash during a save may leave one copy with the old value and one with the new value. Either value is safe,
+//! because the save was not reported as complete. The server uses the greater value, because epochs normally only grow.
 //!
-//! The current epoch decreases when recovery finds that records are lost ([`Epochs::after_loss`]). Recovery saves both
-//! copies before it repairs the log. After a crash between the two writes, the log is still unrepaired, so the next
-//! recovery finds the same loss and lowers the epoch again.
+//! A corrupted or missing copy is repaired from the other. Reading fails if epoch files exist but none of them is
+//! valid.
+//!
+//! The current epoch decreases when recovery finds that records are lost ([`Epochs::after_loss`]). If the server
+//! crashes after saving only one copy, the old, greater epoch comes back. This does no harm, because recovery repairs
+//! the log only after it has saved both copies. The next recovery therefore finds the same loss, and lowers the epoch
+//! again.
 //!
 //! ```text
 //! epochs.1, epochs.2: offset size
@@ -24,14 +27,17 @@
 //!     20    4  CRC32 of everything before it; in version 3 at offset 24
 //! ```
 //!
-//! A *mark* is a flag in the epoch file. It warns that the other data in the directory may be incomplete. Bit 0 means
-//! that the history is in doubt ([`Epochs::in_doubt`]). A file with an unknown mark is rejected. If only one of the two
-//! files has a mark, the mark counts as set. An unnecessary mark is harmless: it only causes the history to be verified
-//! again.
+//! A *mark* is a bit in an epoch file that warns that the server's other data may be incomplete. Bit 0 means that the
+//! history is in doubt ([`Epochs::in_doubt`]). A file in which an unknown bit is set is rejected.
 //!
-//! A third file holds the history id ([`HistoryId`]), which shows whether this server and its leader share a history.
-//! If the id and the epochs change together, the id file is written first. If the id file is damaged or missing, the id
-//! is unknown. The server then compares its whole state with the leader's state before it replaces its own.
+//! If the two copies disagree about a mark, the mark counts as set. That is the safe choice: an unnecessary mark only
+//! causes the history to be verified again.
+//!
+//! A third file holds the history id ([`HistoryId`]). By comparing ids, this server can tell whether it has the same
+//! history as its leader. When a save changes both the id and the epochs, it writes the id file first.
+//!
+//! If the id file is damaged or missing, the id is unknown. The server then compares its whole state with the leader's
+//! before it adopts the leader's state.
 //!
 //! ```text
 //! epochs.history: offset size
@@ -81,8 +87,8 @@ pub struct Epochs {
     pub accepted: Epoch,
     /// The epoch of the local history.
     pub current: Epoch,
-    /// Whether the history may lack acknowledged writes, because the disk was lost. If so, no election counts this
-    /// server's vote.
+    /// Whether this server may have lost acknowledged writes together with its disk. If so, elections do not count its
+    /// vote.
     pub in_doubt: bool,
     /// The id of the local history.
     pub history: HistoryId,
@@ -114,10 +120,10 @@ impl Epochs {
 
     /// Returns the epochs of a member that may have lost the records after `last`, its last remaining zxid.
     ///
-    /// The history is marked as in doubt, and `current` falls back to the epoch of `last`. A higher `current` would
-    /// claim that the member has all records of the epochs before `current`. With that claim, the member would win an
-    /// election against a server with a longer log (seed 166211 of the simulator). `accepted` does not change, because
-    /// the member must still keep the promise that it made to a leader.
+    /// The member is marked as in doubt, and `current` is lowered to the epoch of `last`. A higher `current` would
+    /// claim that the member still has all records of the earlier epochs. The member would then win an election against
+    /// a server with a longer log (seed 166211 of the simulator). `accepted` does not change, because the member must
+    /// still keep its promise to reject leaders of older epochs.
     pub fn after_loss(self, last: Zxid) -> Self {
         Self { current: self.current.min(last.epoch()), in_doubt: true, ..self }
     }
@@ -154,10 +160,12 @@ pub fn is_epoch_file(name: &str) -> bool {
 
 /// Reads the epochs and checks them against `last`, the last zxid of the local history (`QuorumPeer.loadDataBase`).
 ///
-/// Apache refuses to start if the epoch of `last` is above the `current` epoch. This server still starts, provided that
-/// the epoch of `last` is not above the `accepted` epoch. A crash can cause this state, because a learner saves the
-/// leader's history before it saves the new `current`. Keeping the older `current` is safe, because the server then
-/// loses every election against servers with the newer epoch.
+/// Unlike Apache, this server starts even if the epoch of `last` is above `current`, as long as it is not above
+/// `accepted`.
+///
+/// A crash can cause this state, because a learner saves the leader's history before it saves the new `current` epoch.
+/// Keeping the older `current` is safe, because the server then loses every election against servers with the newer
+/// epoch.
 ///
 /// # Errors
 /// Fails if both epoch files are damaged, if the two epochs contradict each other, or if they contradict the local
@@ -197,8 +205,9 @@ pub(super) fn of_apache(accepted: Option<Epoch>, current: Option<Epoch>, last: Z
     Ok(found)
 }
 
-/// Fails if the epochs contradict each other or the last zxid. `names` holds two file names for the error message:
-/// first the accepted epoch's, then the current epoch's.
+/// Checks that the accepted epoch, the current epoch and the last zxid are consistent with each other. The error
+/// message names a file from `names`. `names[0]` is the file of the accepted epoch, and `names[1]` is the file of the
+/// current epoch.
 fn check(found: Epochs, last: Zxid, names: [&str; 2], has_accepted: bool) -> Result<(), StorageError> {
     let contradiction = |file: &str, what| Err(StorageError::Foreign { file: file.to_owned(), offset: 0, what });
     if found.current < last.epoch() && found.accepted < last.epoch() {
@@ -220,7 +229,8 @@ fn check(found: Epochs, last: Zxid, names: [&str; 2], has_accepted: bool) -> Res
 pub(super) fn save(disk: &mut dyn Disk, change: EpochChange) -> Result<(), StorageError> {
     if let Some(history) = change.history {
         match save_history(disk, history) {
-            // The disk may be too full for the history id. Save the epochs anyway: their files need no new space.
+            // If the disk is too full to save the history id, continue and save the epochs. The epoch files need no new
+            // space.
             Ok(()) | Err(StorageError::Disk(DiskError::Full { .. })) => {}
             Err(error) => return Err(error),
         }
@@ -250,9 +260,10 @@ pub(super) fn save(disk: &mut dyn Disk, change: EpochChange) -> Result<(), Stora
     Ok(())
 }
 
-/// Syncs the epoch files that [`read`] has read. Call it when the disk is too full to rewrite them. After a killed
-/// process or a torn write, the files may hold an epoch that is not durable yet. Without the sync, the server could use
-/// that epoch and then lose it in a power failure.
+/// Syncs the epoch files without changing them. Call this after [`read`] if the disk is too full to rewrite the files.
+///
+/// The files may hold an epoch that is not durable yet, for example after a killed process or a torn write. Without the
+/// sync, the server could use that epoch and then lose it in a power failure.
 pub(super) fn sync(disk: &mut dyn Disk) -> Result<(), StorageError> {
     for entry in disk.list()?.into_iter().filter(|entry| COPY_NAMES.contains(&entry.name.as_str())) {
         let file = disk.open(&entry.name)?;
@@ -447,7 +458,8 @@ mod tests {
         super::save(disk, EpochChange { accepted, current, ..EpochChange::default() })
     }
 
-    /// ZOOKEEPER-2325: a server must remember that its disk was lost, even if it crashes while recording that.
+    /// ZOOKEEPER-2325: a server that has lost its data must still know this after a crash, so it saves the in-doubt
+    /// mark. This test cuts the power at each step of saving and clearing the mark.
     #[test]
     fn the_in_doubt_mark_survives_power_failures_and_clearing_it_restores_the_old_format() {
         let mark = |disk: &mut SimDisk, in_doubt| {
@@ -622,9 +634,9 @@ mod tests {
         assert_eq!(read(&mut disk, Zxid::ZERO).expect("valid").epochs, epochs(7, 5));
     }
 
-    /// ZOOKEEPER-4643: a learner saves the leader's history before it saves the new current epoch. The saved current
-    /// epoch may therefore be lower than the epoch of the last zxid. This order ensures that the learner never reports
-    /// an epoch whose history it lacks.
+    /// ZOOKEEPER-4643: the saved current epoch may be lower than the epoch of the last zxid. The reason is that a
+    /// learner first saves the leader's history, and only then the new current epoch. In the opposite order, a crash
+    /// could leave the learner reporting an epoch whose history it lacks.
     #[test]
     fn the_log_may_be_ahead_of_the_current_epoch_but_not_of_the_accepted_epoch() {
         assert_eq!(said(&[(ACCEPTED_NAME, "5"), (CURRENT_NAME, "4")], 5), Ok((5, 4)));

@@ -30,8 +30,8 @@ const NULL_LEN: u32 = u32::MAX;
 
 /// Serializes one version of the tree and its sessions.
 ///
-/// Creating an `ImageSource` takes constant time. Collecting the ACLs does not, because there can be many. That work is
-/// therefore left to the thread that writes the snapshot.
+/// Creating an `ImageSource` takes constant time, because the slow work is deferred. The snapshot needs a list of the
+/// tree's ACLs, and there can be many. The thread that writes the snapshot builds that list on first use.
 pub struct ImageSource {
     records: LazyCell<Records, Box<dyn FnOnce() -> Records + Send>>,
     is_foreign: bool,

@@ -91,8 +91,8 @@ struct Device {
     under_way: Vec<UnderWay>,
     /// Whether durable writes complete within `submit`.
     writes_at_once: bool,
-    /// The completions that are not collected yet, for writes that finished within `submit`. Each is stored with the id
-    /// of the disk handle that submitted the write.
+    /// When a write finishes within `submit`, its completion waits here until it is collected. The `u64` is the id of
+    /// the disk handle that submitted the write.
     finished: Vec<(u64, Completion)>,
     /// Writes that were in flight when the power was cut: inode, offset, bytes.
     interrupted: Vec<(u64, u64, Vec<u8>)>,
@@ -145,7 +145,8 @@ struct Inode {
     synced: Sparse,
     /// The sectors written since the last sync. A power failure may lose their new contents.
     dirty: Vec<usize>,
-    /// The end of the range that may have been written since the file was created or loaded. Writes of zeros count too.
+    /// The highest offset that any write may have reached since the file was created or loaded. A write of zeros counts
+    /// too.
     written: usize,
 }
 
@@ -172,8 +173,8 @@ impl Inode {
     /// Returns the file's contents after a simulated power failure.
     fn after_cut(&self, random: &mut u64) -> Sparse {
         let mut bytes = self.synced.clone();
-        // Each unsynced sector survives with probability `odds` / 4. The values 0 and 4 make it common that no sector
-        // survives or that all do.
+        // Each unsynced sector survives with probability `odds` / 4. If `odds` is 0, no sector survives, and if it is
+        // 4, all do. These two values are in the list because both outcomes would otherwise be rare.
         let odds = [0, 1, 2, 4][(draw(random) % 4) as usize];
         if self.bytes.len() != bytes.len() && draw(random).is_multiple_of(2) {
             bytes.resize(self.bytes.len());
@@ -436,8 +437,8 @@ impl Device {
         self.name_changes_synced + self.name_changes.len() as u64
     }
 
-    /// Makes directory changes durable. `through` is the number of changes to cover, counted from the first change on
-    /// this disk.
+    /// Makes the first `through` directory changes durable. The count starts at the first change ever made on this
+    /// disk, so it includes changes that are already durable.
     fn sync_names(&mut self, through: u64) -> Result<(), DiskError> {
         self.begin("sync-directory", "", 0)?;
         self.syncs += 1;

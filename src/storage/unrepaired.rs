@@ -9,8 +9,8 @@ use crate::ids::Zxid;
 
 /// A log that was read but not yet repaired. [`super::LogCore::open`] performs the repairs.
 ///
-/// Other modules can get this value only from [`super::recovery::recover`], which also checks the snapshots and epochs.
-/// Reading the log alone would miss the repairs that those files need.
+/// Other modules can get this value only from [`super::recovery::recover`]. That ensures that the value also lists the
+/// repairs for the snapshots and the epoch files. Reading only the log would miss those repairs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnrepairedLog {
     /// A description of the valid part of the log.
@@ -24,8 +24,8 @@ pub struct UnrepairedLog {
 /// Epochs that must be saved before the first write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EpochRepair {
-    /// The epoch files are missing, corrupted or out of date. This save may be skipped on a full disk, because the next
-    /// start would derive the same epochs again.
+    /// The epoch files are missing, corrupted or out of date, so they must be rewritten with these epochs. If the disk
+    /// is full, the rewrite may be skipped, because the next startup would derive the same epochs again.
     Rewrite(Epochs),
     /// The member has lost records. These epochs must be saved before the log is repaired, because the repair removes
     /// the evidence of the loss.
@@ -35,8 +35,8 @@ pub(super) enum EpochRepair {
 /// The snapshot files that must be renamed or removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SnapshotRepairs {
-    /// The zxid of a snapshot from the leader whose file still has its temporary name and must be renamed. The log
-    /// starts from this snapshot.
+    /// The zxid of a leader's snapshot whose installation is unfinished. The log already starts from this snapshot, but
+    /// the snapshot file still has its temporary name and must be renamed.
     pub(super) installed: Option<Zxid>,
     /// Corrupted snapshots that recovery did not need.
     pub(super) damaged: Vec<Zxid>,
@@ -45,8 +45,8 @@ pub(super) struct SnapshotRepairs {
 }
 
 impl UnrepairedLog {
-    /// Rereads the part of the log that follows `from`. A running log core needs this once it has truncated or replaced
-    /// the log. The result lists no snapshot or epoch repairs, because the core performed those when it was first
+    /// Rereads the log, starting after the zxid `from`. The log core calls this after it has truncated or replaced the
+    /// log. The result lists only repairs of the log. The core already repaired the snapshots and epochs when it was
     /// opened.
     pub(super) fn reread(disk: &mut dyn Disk, from: Zxid) -> Result<Self, StorageError> {
         let (tail, repairs) = LogIndex::read(disk)?.replay(from)?.skip_to_end(disk)?;

@@ -66,9 +66,11 @@ impl fmt::Debug for Acceptor {
     }
 }
 
-/// Returns the cipher suites that the server offers, strongest first. rustls limits the number of records per key, but
-/// this function removes that limit from the TLS 1.2 suites. [`Session::is_worn`](super::Session::is_worn) enforces a
-/// more precise limit for them.
+/// Returns the cipher suites that the server offers, strongest first.
+///
+/// Normally, rustls limits how many records one key may encrypt. This function removes that limit from the TLS 1.2
+/// suites. [`Session::is_worn`](super::Session::is_worn) replaces it with a more precise limit, which counts the
+/// encrypted data.
 fn offered_suites() -> &'static [SupportedCipherSuite] {
     static OFFERED: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::new(|| {
         let suites = ring::DEFAULT_CIPHER_SUITES.iter();

@@ -1,5 +1,7 @@
-//! Parses the X.509 fields (RFC 5280) that this server needs in addition to webpki's checks: version, names, validity
-//! and key. Also formats a certificate's subject as Java does (RFC 2253, `X500Principal.getName`). The formatted
+//! Parses the version, names, validity period and public key of an X.509 certificate (RFC 5280). webpki verifies
+//! certificates, but this server also needs these fields itself.
+//!
+//! This module also formats a certificate's subject as Java does (RFC 2253, `X500Principal.getName`). The formatted
 //! subject is the client's identity.
 //!
 //! The input comes from unauthenticated clients.

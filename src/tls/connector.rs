@@ -2,7 +2,8 @@
 //!
 //! Verification follows Java's rules, because existing trust stores rely on them:
 //!
-//! - The rules of [`Trust`] also apply to servers. For example, a certificate in the trust store is itself trusted.
+//! - Server certificates are verified by the same rules as client certificates (see [`Trust`]). For example, a
+//!   certificate that is in the trust store is trusted directly.
 //! - The certificate must contain the server's host name. If it has no subject alternative names, its common name is
 //!   compared instead.
 

@@ -114,7 +114,8 @@ fn certified(Identity { key, chain }: Identity) -> Result<CertifiedKey, TlsError
     Ok(CertifiedKey::new(chain, key))
 }
 
-/// Returns a description of the certificate's key type if the TLS library cannot sign with keys of that type.
+/// Checks whether the TLS library can sign with the type of key in this certificate. If it cannot, returns a
+/// description of that type, such as "a DSA key".
 fn unsupported_kind(own: &Certificate<'_>) -> Option<String> {
     let mut algorithm = Der(own.key_algorithm);
     let name = oid_text(algorithm.expect(tag::OID).ok()?.body);
@@ -155,8 +156,8 @@ fn ec_number<'a>(key: &'a PrivateKeyDer<'_>) -> Option<&'a [u8]> {
 
 /// Encodes an EC key (RFC 5208 and 5915) from its private scalar and the certificate's public key.
 fn with_public_key(number: &[u8], own: &Certificate<'_>) -> PrivateKeyDer<'static> {
-    // Pad the scalar with leading zeros until it is as long as one coordinate. The public key consists of one byte and
-    // two coordinates, so half its length, rounded down, is the length of a coordinate.
+    // The scalar must be as long as one coordinate of the public key, so pad it with leading zeros. The public key
+    // consists of a one-byte prefix and two coordinates, so `len / 2` is the length of one coordinate.
     let mut secret = vec![0; (own.key.len() / 2).saturating_sub(number.len())];
     secret.extend_from_slice(number);
     let public = put(tag::BIT_STRING, &[&[0], own.key]);

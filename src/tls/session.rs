@@ -1,17 +1,19 @@
 //! The TLS state of one connection: decrypts incoming records and encrypts (seals) outgoing plaintext.
 //!
-//! Memory use is bounded. rustls buffers at most one incomplete incoming record or handshake message (up to 64 KiB),
-//! and all complete input is passed to the caller at once. Output has no limit, so the caller must encrypt only as much
-//! as it can send soon.
+//! Incoming data uses a bounded amount of memory. rustls buffers at most one incomplete record or handshake message (up
+//! to 64 KiB). All complete input goes to the caller at once. Outgoing data has no such limit, so the caller must
+//! encrypt only as much as it can send soon.
 //!
-//! **How long a key lasts.** AES-GCM may encrypt 2^34 blocks of 16 bytes with one key
-//! (<https://eprint.iacr.org/2024/051>). TLS 1.3 changes its keys automatically. TLS 1.2 cannot, so its connections
-//! must eventually be closed ([`Session::is_worn`]).
+//! **How long a key lasts.** One AES-GCM key can safely encrypt at most 2^34 blocks of 16 bytes
+//! (<https://eprint.iacr.org/2024/051>). TLS 1.3 replaces its keys automatically. TLS 1.2 cannot, so a TLS 1.2
+//! connection must be closed before it exceeds the limit ([`Session::is_worn`]).
 //!
-//! rustls enforces the AES-GCM limit by counting records, and assumes that each has the maximum size of 16 KiB. So it
-//! would close a TLS 1.2 connection after 2^24 responses, even if they are short. At 10,000 requests per second, that
-//! happens after half an hour. This module instead counts the blocks actually encrypted. With responses of about 128
-//! bytes, the same connection then lasts for two days.
+//! This module counts the encrypted blocks itself, because rustls would close TLS 1.2 connections much too early.
+//! rustls counts records, and assumes that each has the maximum size of 16 KiB. So it would close a connection after
+//! 2^24 responses, however short they are.
+//!
+//! For example, take 10,000 responses per second, each of about 128 bytes. With rustls's count, the connection lasts
+//! half an hour. With this module's count, it lasts two days.
 
 use std::io::{Read, Write};
 
@@ -68,7 +70,8 @@ impl Session {
         let mut connection = ClientConnection::new(connector.config(), connector.name(host)?)
             .unwrap_or_else(|error| panic!("a configuration that was accepted cannot be used: {error}"));
         connection.set_buffer_limit(None);
-        // `blocks_left` has no effect on a client, because rustls's own limit on records per key is reached first.
+        // `blocks_left` does not matter on a client. rustls has its own limit on the records that one key may encrypt,
+        // and a client reaches that limit first.
         Ok(Self { tls: connection.into(), blocks_left: KEY_BLOCKS_MAX })
     }
 

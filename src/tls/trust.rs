@@ -72,10 +72,12 @@ impl Trust {
         &self.roots
     }
 
-    /// Verifies the two kinds of certificate that webpki cannot verify. One is a certificate that is itself in the
-    /// trust store. The other is a certificate older than X.509 version 3, which must be signed directly by a CA in the
-    /// store. Returns true if the certificate is of one of these kinds and is accepted. Returns false if it is of
-    /// neither kind, and the caller must then verify it with webpki.
+    /// Verifies a certificate that webpki cannot verify. There are two such kinds: certificates that are themselves in
+    /// the trust store, and certificates older than X.509 version 3. The second kind needs a direct signature from a CA
+    /// in the store.
+    ///
+    /// Returns true if the certificate is accepted. Returns false if it is of neither kind. The caller must then verify
+    /// it with webpki.
     ///
     /// # Errors
     /// If the certificate is of one of these two kinds, but is not trusted or not valid at `now`.

@@ -12,9 +12,9 @@ const IP: &str = "ip";
 /// The index of one ACL. It does not hold the ACL's bytes, so calls must pass the ACL that it was built from.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct AclIndex {
-    /// One element for each distinct scheme and id in the ACL, sorted by scheme and id. The `ip` scheme is left out. An
-    /// element holds the byte offset of an ACL entry with that scheme and id, and the combined permissions of all such
-    /// entries.
+    /// The permissions of each identity (a scheme and an id) in the ACL, sorted by identity. Identities of the `ip`
+    /// scheme are left out. The `u32` is the byte offset of an ACL entry that names the identity. If several entries
+    /// name the same identity, their permissions are combined.
     named: Box<[(u32, Perms)]>,
     ranges: Box<[(IpRange, Perms)]>,
 }

@@ -1,9 +1,11 @@
 //! Deletes the ephemerals of a closed session. One transaction may delete hundreds of thousands.
 //!
-//! The cost is mostly cache misses, because each znode, its path and its entries in three maps are scattered in memory.
-//! Three measures reduce the misses. First, the session's list of ephemerals is removed in one step instead of path by
-//! path. Second, the sort that orders these paths compares a copied excerpt of each path, so most comparisons need not
-//! read the paths themselves. Third, the data for the next deletions is [prefetched](super::View::look_ahead).
+//! Cache misses dominate the cost, because each znode, its path and its entries in three maps are scattered in memory.
+//! The code reduces these misses in three ways.
+//!
+//! First, it removes the session's whole list of ephemerals in one step, instead of path by path. Second, to sort the
+//! paths, it copies eight bytes of each path into one array. Most comparisons need only those bytes and do not read the
+//! paths. Third, it [prefetches](super::View::look_ahead) the data for the next deletions.
 
 use std::ops::Deref;
 
@@ -47,8 +49,8 @@ impl Tree {
         }
     }
 
-    /// Deletes one ephemeral of a session that is being closed in several transactions. The resulting `Change` must
-    /// name that session, but these transactions carry no session id. The id is therefore read from the znode's
+    /// Deletes one ephemeral of a session whose closing is split into several transactions. These transactions carry no
+    /// session id, but the resulting `Change` needs that id. So this function reads the id from the znode's
     /// `ephemeralOwner`.
     pub(super) fn delete_in_step(
         &mut self,
@@ -73,8 +75,9 @@ impl Tree {
         Ok(())
     }
 
-    /// Prefetches the memory that deleting these znodes will read: the znodes, and their entries in the parent's child
-    /// map. Only the parent of the first path is searched, on the assumption that most of the znodes are siblings.
+    /// Prefetches memory to speed up the deletion of the znodes at `paths`. It prefetches each znode and its entry in
+    /// the parent's child map. It assumes that most of the znodes are siblings, so it uses only the parent of the first
+    /// path.
     fn look_ahead(&self, paths: &[impl Deref<Target = str>; AHEAD_MAX]) {
         self.head.look_ahead(&paths.each_ref().map(|path| path.as_bytes()));
         let parent = split_path(&paths[0]).and_then(|(parent, _)| self.head.znode(parent));

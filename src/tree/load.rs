@@ -44,7 +44,8 @@ pub enum LoadError {
 pub struct Part {
     options: NodeOptions,
     znodes: Leaves<Znode>,
-    /// For each znode except the root, the entry that will go into its parent's child map, in arrival order.
+    /// The entries for the parents' child maps, in the order in which the znodes arrived. Every znode except the root
+    /// has one entry.
     names: Leaves<ChildName>,
     siblings: Vec<Siblings>,
     digest: u64,

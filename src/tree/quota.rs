@@ -17,8 +17,8 @@ pub const LIMITS_NAME: &str = "zookeeper_limits";
 /// The name of the znode that records the current usage of a subtree with a quota.
 pub const STATS_NAME: &str = "zookeeper_stats";
 
-/// The maximum number of bytes that are parsed from a quota znode's data. Apache writes up to 125 bytes, but clients
-/// may write more.
+/// The parser reads at most this many bytes of a quota znode's data. Apache's own quota text has at most 125 bytes. The
+/// limit is needed because a client can store much longer data in the znode.
 const TEXT_LEN_MAX: usize = 512;
 
 /// The path of the znode that holds the limits for `path`.
@@ -62,9 +62,9 @@ impl<'a> StatsTrack<'a> {
     /// Parses a quota's text, such as `count=4,bytes=5=;countHardLimit=10;byteHardLimit=10`. Clients can store any text
     /// in a quota znode, so this function skips malformed pairs. Apache throws an exception for them.
     ///
-    /// Every write in a subtree with a quota parses this text, so parsing must stay fast. If the text is very long,
-    /// this function therefore reads only the first pairs. These include the usage values (`count` and `bytes`),
-    /// because Apache writes them first.
+    /// If the text is very long, this function reads only its first pairs. Parsing must stay fast, because every write
+    /// in a subtree with a quota parses the text. The usage values (`count` and `bytes`) are still found, because
+    /// Apache writes them first.
     pub fn parse(data: &'a [u8]) -> Self {
         let mut track = Self::default();
         let Ok(text) = std::str::from_utf8(first_pairs(data)) else { return track };

@@ -2,8 +2,9 @@
 
 use super::map::SharedStr;
 
-/// Sorts paths. After the prefix that all paths share, most paths differ within the next eight bytes. These eight bytes
-/// are copied into the array being sorted and are compared first, so most comparisons need not read the paths.
+/// Sorts paths by a short key, so that most comparisons need not read the paths themselves. A path's key is the eight
+/// bytes that follow the common prefix of all paths. Most paths differ within these bytes. The keys are copied into the
+/// array being sorted, and full paths are compared only when their keys are equal.
 pub(super) fn sort_paths(paths: Vec<SharedStr>) -> Vec<SharedStr> {
     let Some(first) = paths.first().cloned() else { return paths };
     let alike = |path: &SharedStr| path.bytes().zip(first.bytes()).take_while(|(one, other)| one == other).count();

@@ -1,14 +1,17 @@
 //! Tracks how many descendants each znode has and how much data they hold, so that no request has to count a large
 //! subtree.
 //!
-//! Creating a quota needs the descendant count and the data size immediately, on every member and also during log
-//! replay. `getAllChildrenNumber` needs only the count.
+//! `getAllChildrenNumber` needs only the descendant count. A transaction that creates a quota needs both the count and
+//! the data size. Every server must have both numbers at once when it applies that transaction, even during log replay.
 //!
-//! A znode's *total* is a pair: the number of its descendants, and the size of their data. The totals are not stored in
-//! the znodes, because each change would then have to copy all ancestors for the next version. Instead, the writer
-//! keeps the totals in one array, where each total links to the total of the parent znode. The writer follows these
-//! links to update the ancestors of a changed znode, which costs a few instructions per ancestor. Readers cannot access
-//! the array. So each version stores a copy of the descendant counts for its readers, but only for [`LARGE`] subtrees.
+//! A znode's *total* is a pair: the number of its descendants, and the size of their data. The writer keeps all totals
+//! in one array. If they were stored in the znodes, each change would have to copy all ancestors for the next version.
+//!
+//! In the array, each total links to the total of the parent znode. When a znode changes, the writer follows these
+//! links to update its ancestors, at a few instructions per ancestor.
+//!
+//! Readers cannot access the array. So each version gives its readers a copy of the descendant counts, but only for
+//! [`LARGE`] subtrees.
 //!
 //! A znode has a total only while it has children. The root has none, because the view already knows the znode count
 //! and the data size of the whole tree.
@@ -41,8 +44,8 @@ impl Usage {
         Self { znodes: 1, bytes: bytes as u64, weight: weight(path) }
     }
 
-    /// Adds two usages. The addition wraps around, because a total can be negative for a moment while changes are being
-    /// undone.
+    /// Adds two usages with wrapping arithmetic. While changes are being undone, a total can drop below zero for a
+    /// moment. The fields are unsigned, so they must wrap around in that case.
     pub(super) const fn plus(self, other: Self) -> Self {
         Self {
             znodes: self.znodes.wrapping_add(other.znodes),
@@ -64,8 +67,8 @@ impl Usage {
     }
 }
 
-/// The number and data size of one znode's descendants. A `Total` with no descendants is a free element of the array,
-/// and can be assigned to another znode.
+/// How many descendants one znode has, and how much data they hold. A `Total` that counts zero descendants is unused,
+/// so its place in the array can be given to another znode.
 #[derive(Clone, Copy, Default)]
 struct Total {
     /// Identifies the `Total` that belongs to the znode's parent.
@@ -78,15 +81,14 @@ struct Total {
 pub(super) struct Subtrees {
     totals: Vec<Total>,
     unused: Vec<SubtreeId>,
-    /// The subtrees whose descendant counts have changed but are not yet copied to the `View` that readers use. If a
-    /// subtree is in this list, the counts of its ancestors may have to be copied too. The list is empty between
-    /// transactions.
+    /// The subtrees whose new descendant counts must still be copied to the `View` that readers use. Each entry also
+    /// stands for the subtree's ancestors, whose counts may need copying too. The list is empty between transactions.
     outdated: Vec<SubtreeId>,
 }
 
 impl Subtrees {
-    /// Allocates a total for the znode at `path`. Call it when the znode gets its first child, and then call
-    /// [`Self::link`] to connect the new total to that of the znode's parent.
+    /// Allocates the entry that holds the total (the number and size of the descendants) of the znode at `path`. Call
+    /// it when the znode gets its first child. Then call [`Self::link`] to connect the new entry to the parent's entry.
     pub(super) fn open(&mut self, path: &str) -> SubtreeId {
         if path == "/" {
             return SubtreeId::NONE;
@@ -97,16 +99,16 @@ impl Subtrees {
         })
     }
 
-    /// Links the total of the znode at `path` to the total of its parent. `subtree` is the id of the znode's own total.
-    /// Later changes follow this link to update the ancestors' totals.
+    /// Links a znode's total to its parent's total, so that later changes can follow the link and update the ancestors.
+    /// `path` names the znode, and `subtree` identifies the znode's total.
     pub(super) fn link(&mut self, view: &View, subtree: SubtreeId, path: &str) {
         if let Some(total) = self.totals.get_mut(subtree.index()) {
             total.above = subtree_around(view, path);
         }
     }
 
-    /// Adds the `usage` of newly created znodes to the totals of all their ancestors. `parent` is the subtree of their
-    /// common parent.
+    /// Adds the `usage` of newly created znodes to the totals of all their ancestors. The znodes have the same parent,
+    /// and `parent` identifies that parent's total.
     pub(super) fn add(&mut self, parent: SubtreeId, usage: Usage) {
         let mut lowest_large = None;
         self.update(parent, |subtree, total| {
@@ -116,8 +118,8 @@ impl Subtrees {
         self.mark(lowest_large);
     }
 
-    /// Subtracts the usage of a removed znode, which had no children, from the totals of all its ancestors. `parent`
-    /// identifies the entry that holds the parent's total. That entry is freed if the parent has no children left.
+    /// Subtracts the usage of a removed leaf znode from the totals of all its ancestors. `parent` is the id of the
+    /// total for the parent's subtree. If the removed znode was the parent's last child, this function frees that id.
     pub(super) fn remove(&mut self, parent: SubtreeId, znode: Usage) {
         let mut lowest_large = None;
         self.update(parent, |subtree, total| {
@@ -134,9 +136,11 @@ impl Subtrees {
         self.outdated.extend(outdated.filter(|subtree| self.outdated.last() != Some(subtree)));
     }
 
-    /// Updates `large`, the view's copy of the descendant counts of large subtrees, after calls to [`Self::add`] and
-    /// [`Self::remove`]. Call this function once per transaction, not once per znode. A transaction can change many
-    /// znodes, and each znode may have thousands of ancestors with large subtrees.
+    /// Copies the descendant counts of large subtrees into `large`, where readers of the view can see them. The counts
+    /// change with each call to [`Self::add`] or [`Self::remove`].
+    ///
+    /// Call this function once per transaction, because calling it once per znode would be too slow. A transaction can
+    /// change many znodes, and each may have thousands of ancestors whose counts must be copied.
     #[inline]
     pub(super) fn publish(&mut self, large: &mut Map<Descendants>, heap: &mut Heap) {
         while let Some(outdated) = self.outdated.pop() {
@@ -150,8 +154,9 @@ impl Subtrees {
             let count = usage.znodes;
             match large.get_mut(heap, &subtree) {
                 _ if !usage.is_large() => _ = large.remove(heap, &subtree),
-                // This count is already correct, so the ancestors need no update for it. Either an earlier call has
-                // updated them, or the changes in this subtree cancel out.
+                // Stop here: `large` already has the correct count for this subtree. Either an earlier call has updated
+                // the subtree and its ancestors, or the changes within the subtree cancel out and do not affect the
+                // ancestors.
                 Some(known) if known.count == count => return,
                 Some(known) => known.count = count,
                 None => _ = large.insert(heap, Descendants { subtree, count }),
@@ -185,8 +190,9 @@ impl Subtrees {
         for znode in gone {
             self.shift(head, znode.path(), usage(znode).negated());
         }
-        // Restore the parent links before adding the usage back. A slot in `totals` may have been reused, between `was`
-        // and `head`, for a znode with a different parent.
+        // Restore the parent links first, because the next loop follows them to add each znode's usage to its
+        // ancestors. A link may be wrong, because a version newer than `was` may have reused its slot in `totals` for
+        // another znode.
         for znode in &back {
             self.link(was, znode.children.subtree(), znode.path());
         }

@@ -7,7 +7,8 @@ use crate::time::WallTime;
 /// The data that would be lost by replacing the current state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
-    /// The path of a znode that is missing or outdated in the state that would replace the current one.
+    /// The path of one znode that would be lost. The replacement state either lacks this znode or has an outdated copy
+    /// of it.
     pub path: String,
     /// The number of znodes in the current state, excluding ephemeral and system znodes.
     pub znodes: usize,
@@ -18,16 +19,18 @@ pub struct Loss {
 }
 
 impl View {
-    /// Returns the data that would be lost if `other` replaced this state. Returns `None` if `other` could be a later
-    /// state of the same history.
+    /// Checks whether replacing this state with `other` would lose data, and describes the loss. Returns `None` if
+    /// `other` could have developed from this state through later transactions.
     ///
-    /// A znode is identified by its path, czxid and ctime. In a later state of the same history, each znode of `self`
-    /// is either unchanged, newer or deleted. The parent of a deleted znode must have a pzxid higher than the zxid of
-    /// `self`.
+    /// If `other` is a later state, each znode of `self` is unchanged, modified or deleted there. A znode is identified
+    /// by its path, czxid and ctime.
     ///
-    /// This function also reports a loss if none of the znodes exists in `other`, because then nothing proves a common
-    /// history. It ignores ephemerals, because they end with their sessions. The run time is linear in the number of
-    /// znodes.
+    /// A deletion updates the parent's pzxid. So if `other` lacks a znode but has its parent, the parent's pzxid must
+    /// be higher than the zxid of `self`.
+    ///
+    /// This function also reports a loss if `other` contains none of the znodes of `self`. In that case, nothing proves
+    /// that the two states share a history. The comparison ignores ephemerals, because they end with their sessions.
+    /// The run time is linear in the number of znodes.
     pub fn loss_by(&self, other: &Self) -> Option<Loss> {
         let (mut znodes, mut survivors, mut oldest) = (0, 0, i64::MAX);
         let (mut first, mut lost) = (None, None);
@@ -39,8 +42,9 @@ impl View {
             survivors += usize::from(later.is_some());
             let is_explained = match later {
                 Some(later) => is_later(znode, later),
-                // The znode is missing from `other`. If it was deleted, then its parent has a newer pzxid there. If the
-                // parent is missing too, another iteration of this loop checks the parent.
+                // The znode is missing from `other`. That is no loss if the znode was deleted, which gives its parent a
+                // newer pzxid in `other`. The parent may be missing too. In that case, this loop detects any loss when
+                // it visits the parent.
                 None => other.znode(parent(znode)).is_none_or(|parent| parent.persisted().pzxid > self.zxid()),
             };
             if !is_explained {

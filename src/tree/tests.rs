@@ -1,5 +1,5 @@
-//! Tests of the whole module: each transaction's rules (`rules`), random transactions against a simple model (`model`),
-//! loading in parts (`load`), and a log that Apache's server wrote (`oracle`).
+//! Tests of the whole module. `rules` checks the rules of each transaction, and `model` compares random transactions
+//! against a simple model. `load` loads a tree in parts, and `oracle` replays a log that Apache's server wrote.
 
 mod load;
 mod model;

@@ -125,7 +125,8 @@ impl View {
         self.acls.iter()
     }
 
-    /// The ACLs to write to a snapshot: those of the znodes, plus one that carries the session password key.
+    /// The ACLs to write to a snapshot. The list contains the ACLs of all znodes. If there is a key for session
+    /// passwords, that key is encoded as one extra ACL.
     pub fn saved_acls(&self) -> Vec<(AclId, Arc<AclEntry>)> {
         let mut lists: Vec<_> = self.acls().map(|(id, entry)| (id, Arc::clone(entry))).collect();
         if let Some(key) = self.session_key {
@@ -276,8 +277,8 @@ impl Walk {
         self.left
     }
 
-    /// Calls `visit` for each remaining znode, and stops early if `visit` returns false. The next call of this method
-    /// resumes after the last visited znode. Returns true once all znodes have been visited.
+    /// Passes each remaining znode to the closure `visit`. The closure can pause the walk by returning false. Calling
+    /// this method again then continues with the next znode. Returns true once the walk has visited all znodes.
     pub fn visit(&mut self, mut visit: impl FnMut(&Znode) -> bool) -> bool {
         let nodes = &self.version.nodes;
         let mut iter = self.cursor.as_ref().map_or_else(|| nodes.iter(), |cursor| nodes.iter_from(cursor));
@@ -299,8 +300,8 @@ impl Walk {
 
 /// A resumable walk that visits each parent before its children, as Apache's snapshot format requires.
 ///
-/// It first visits the znodes with children, shortest path first. It then visits the rest like [`Walk`], releasing
-/// memory as it goes. The first call scans all znodes to find the parents.
+/// The first call to `visit` scans the whole tree to find the znodes that have children. The walk visits these parents
+/// first, shortest path first. It then visits the childless znodes and, like [`Walk`], releases memory as it goes.
 pub struct Descent {
     /// The paths of the parent znodes that remain to be visited. The last entry is visited next. `None` before the
     /// first call to `visit`.
@@ -317,8 +318,8 @@ impl Descent {
     /// Passes znodes to `visit` until it returns false or none remain. The next call resumes after the last visited
     /// znode. Returns true when all have been visited.
     pub fn visit(&mut self, mut visit: impl FnMut(&Znode) -> bool) -> bool {
-        // Parents are visited first. Count the root as a parent even if it has no children, so that it always comes
-        // first.
+        // The walk visits all znodes that have children before it visits the leaves. Treat the root as a parent even if
+        // it has no children, so that the root is always visited first.
         let is_parent = |znode: &Znode| znode.num_children() > 0 || &*znode.path == "/";
         let view: &View = &self.rest.version;
         let parents = self.parents.get_or_insert_with(|| {

@@ -1,7 +1,8 @@
 //! Applies transactions to the newest state of the tree (Apache's `DataTree.processTxn`).
 //!
-//! Transactions carry absolute values and are already validated. However, a log may be replayed over a fuzzy Apache
-//! snapshot that already contains some of its effects. Therefore:
+//! Transactions are already validated, and they carry the resulting values, not increments. However, the tree may
+//! already contain a transaction's effect. This happens when a log is replayed over an Apache snapshot, which is fuzzy
+//! (taken while the tree changes). The writer therefore follows these rules:
 //! - A parent's cversion and pzxid only increase.
 //! - Creating a znode that already exists, or changing one that is already gone, returns an error code and leaves the
 //!   tree consistent.
@@ -29,9 +30,12 @@ use crate::wire::stat::Stat;
 use crate::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
 use crate::wire::watch_event::EventType;
 
-/// Limits the work of freeing memory at the end of a batch. The tree examines the map nodes that edits have replaced,
-/// and frees those that no version needs. If the batch has replaced `n` nodes, the tree examines at most `RECLAIM_MIN +
-/// 2 * n`. Examining `RECLAIM_MIN` nodes takes about 0.1 ms.
+/// Limits the time that the tree spends on freeing memory at the end of a batch. Edits replace map nodes, but older
+/// versions may still need the replaced nodes. So the tree examines those nodes after each batch, and frees the unused
+/// ones.
+///
+/// After a batch that replaced `n` nodes, the tree examines at most `RECLAIM_MIN + 2 * n` nodes. Examining
+/// `RECLAIM_MIN` nodes takes about 0.1 ms.
 const RECLAIM_MIN: usize = 1024;
 
 const ROOT: &str = "/";
@@ -82,8 +86,8 @@ pub struct AppliedSub {
     pub op: OpCode,
     /// OK, or the reason why the operation failed. See `err` in [`Applied`].
     pub err: ErrorCode,
-    /// The znode's resulting stat, as in [`Applied`]. In a multi it is also set for a plain create, because the client
-    /// may have sent create2, whose reply includes the stat.
+    /// The znode's resulting stat, as in [`Applied`]. Here it is also set for a plain `create`, because a multi may log
+    /// the client's `create2` as `create`. The reply to `create2` needs the stat.
     pub stat: Option<Stat>,
 }
 
@@ -107,8 +111,8 @@ pub struct Change {
     pub path: SharedStr,
     /// The transaction that caused the change.
     pub zxid: Zxid,
-    /// A watcher receives the event only if this ACL grants it READ permission. This is the znode's own ACL, or the
-    /// parent's ACL for a change of children.
+    /// The ACL that decides which watchers receive the event: a watcher needs READ permission. This is the changed
+    /// znode's ACL. For an event about changed children, it is the ACL of their parent.
     pub acl: Arc<AclEntry>,
     /// Which kinds of watches to trigger: data watches, child watches or both.
     pub tables: Tables,
@@ -127,17 +131,19 @@ pub struct Tree {
     pub(super) options: Options,
     history: History,
     pub(super) subtrees: Subtrees,
-    /// The number of retired map nodes (replaced but not yet freed) after the last `create_version` or `reclaim`. The
-    /// increase since then shows how many nodes the current batch has retired.
+    /// The number of retired map nodes (replaced but not yet freed), as counted at the end of the last `create_version`
+    /// or `reclaim`. Subtracting this value from the current count gives the number of nodes that the current batch has
+    /// retired.
     retired_before: usize,
 }
 
 /// The resulting stat, if any, or the reason why the transaction failed.
 type Outcome = Result<Option<Stat>, ErrorCode>;
 
-/// Whether this transaction is one step of closing a session that has too many ephemerals for a single transaction.
-/// Such a step deletes an ephemeral with the operation `delete`, and has no session id. The deletion of an expired
-/// container has no session id either, but its operation is `deleteContainer`.
+/// Whether this transaction is one step in closing a session. A session is closed in steps if it has too many
+/// ephemerals for a single transaction. Each step deletes one ephemeral, and is recognized by the operation `delete`
+/// without a session id. Deleting an expired container also needs no session id, but uses the operation
+/// `deleteContainer`.
 fn is_ending_step(header: &TxnHeader) -> bool {
     header.session == SessionId::NONE && header.op == OpCode::DELETE
 }
@@ -330,8 +336,9 @@ impl Tree {
                 };
                 let stat = self.create(create, owner, zxid, time, changes);
                 if header.op == OpCode::CREATE && stat == Err(ErrorCode::NODE_EXISTS) {
-                    // Apache writes snapshots while the tree changes. A snapshot may therefore contain this child, but
-                    // an older state of its parent. Update the parent.
+                    // The znode may already exist because it came from an Apache snapshot, which is written while the
+                    // tree changes. That snapshot may hold the parent as it was before this create. So update the
+                    // parent's cversion, even though the create failed.
                     self.raise_cversion(&create.path, create.parent_cversion, zxid);
                 }
                 stat.map(Some)
@@ -532,8 +539,9 @@ impl Tree {
         }
     }
 
-    /// Removes a znode that has no children and has already been removed from its parent's child map. `subtree`
-    /// identifies the parent's total (the number and size of its descendants). The znode is subtracted from that total.
+    /// Removes a znode that has no children. The caller must already have removed it from its parent's child map.
+    /// `subtree` identifies the entry that tracks the number and size of the parent's descendants. This function
+    /// subtracts the znode from that entry.
     fn remove(&mut self, path: &SharedStr, subtree: SubtreeId) {
         let head = &mut self.head;
         let znode = head.nodes.get(head.seed, path).unwrap_or_else(|| panic!("cannot remove {path}: no such znode"));
@@ -562,9 +570,10 @@ impl Tree {
         self.acls.release(&mut head.acls, acl);
     }
 
-    /// Removes all descendants of a znode that is being deleted. Such a znode can have children only while a log is
-    /// replayed over a fuzzy snapshot. In that case the snapshot holds a newer znode, which was created at the same
-    /// path after this deletion. Later transactions in the log will create that znode and its children again.
+    /// Removes all descendants of a znode that is being deleted. This is needed only while a log is replayed over a
+    /// fuzzy snapshot. Suppose that a client deleted `/a`, and later created `/a` again with children. The snapshot may
+    /// already hold the new `/a`, so the replayed deletion finds children. Removing them is safe, because later
+    /// transactions in the log create them again.
     fn remove_below(&mut self, path: &SharedStr) {
         let mut below = Vec::new();
         self.head.descend(path, |znode| below.push(znode.path.clone()));
@@ -588,9 +597,9 @@ impl Tree {
         self.subtrees.publish(&mut self.head.large, &mut self.heap);
     }
 
-    /// Each parent znode has a *total*: the number and size of its descendants. This function adds a new child to the
-    /// totals of all its ancestors. `subtree` identifies the parent's total. If `is_first` is true, the parent had no
-    /// children before, so its total is new and must be linked to the grandparent's total.
+    /// Adds a new child to the totals of all its ancestors. A znode's *total* is the number and size of its
+    /// descendants, and `subtree` identifies the parent's total. `is_first` means that this is the parent's first
+    /// child. In that case the parent's total is new, and must be linked to the grandparent's total.
     fn count_child(&mut self, parent_path: &str, subtree: SubtreeId, is_first: bool, child: Usage) {
         if is_first {
             self.subtrees.link(&self.head, subtree, parent_path);
@@ -610,8 +619,8 @@ impl Tree {
         true
     }
 
-    /// Raises the cversion and pzxid of `child`'s parent to the values that creating `child` would have set
-    /// (`setCversionPzxid`). Used when a replayed create finds that the child already exists.
+    /// Updates the parent when a replayed create finds that `child` already exists (Apache's `setCversionPzxid`).
+    /// Raises the parent's cversion and pzxid to the values that the create would have set.
     fn raise_cversion(&mut self, child: &str, cversion: i32, zxid: Zxid) {
         let head = &mut self.head;
         let Some((parent, _)) = split_path(child) else { return };
@@ -723,8 +732,8 @@ fn is_of_multi(op: OpCode, txn: &Txn<'_>) -> bool {
     }
 }
 
-/// The error for a create or delete whose path has no parent, such as the root. Apache would fail differently, but
-/// never receives such transactions.
+/// The error for a create or delete whose path has no parent, such as the root. The error need not match Apache's,
+/// because a request with such a path is rejected before it reaches the tree.
 fn no_such_child(path: &str) -> ErrorCode {
     if path == ROOT { ErrorCode::BAD_ARGUMENTS } else { ErrorCode::NO_NODE }
 }

@@ -44,8 +44,8 @@ impl Marks {
     const _ROOM: () = assert!(ACL_IDS_MAX <= Self::ACL, "the last value is reserved for the open ACL");
 
     fn new(acl: AclId, kind: OwnerKind, is_digested: bool) -> Self {
-        // `AclId::OPEN` is `u32::MAX`, so after the masking below it has all 29 ACL bits set. That value is reserved
-        // for the open ACL.
+        // `AclId::OPEN` needs no special case here. It is `u32::MAX`, so the mask turns it into the highest 29-bit
+        // value. No other ACL gets that id.
         let digested = if is_digested { Self::IS_DIGESTED } else { 0 };
         Self(acl.0 & Self::ACL | (kind as u32) << Self::KIND_SHIFT | digested)
     }
@@ -289,8 +289,9 @@ impl Children {
         self.present().map_or(SubtreeId::NONE, |(_, subtree)| *subtree)
     }
 
-    /// Adds a child, and returns true if it is the first one. For the first child, calls `open` to allocate the
-    /// counters that hold the number and size of the parent's descendants.
+    /// Adds a child, and returns true if it is the parent's first child. A parent with children needs counters for the
+    /// number and size of its descendants. So for the first child, this function calls `open` to allocate those
+    /// counters.
     pub(super) fn list(&mut self, heap: &mut Heap, path: SharedStr, open: impl FnOnce() -> SubtreeId) -> bool {
         let (names, subtree) = &mut **self.0.get_or_insert_default();
         let is_first = names.is_empty();
@@ -301,8 +302,9 @@ impl Children {
         is_first
     }
 
-    /// Removes a child's name. Returns the id of the counters that hold the number and size of the parent's
-    /// descendants. The caller must subtract the child from these counters. Returns `None` if there is no such child.
+    /// Removes a child's name from the parent. Returns `None` if there is no such child. Otherwise, returns the id of
+    /// the parent's subtree totals, which hold the number and size of its descendants. The caller must subtract the
+    /// child from these totals.
     pub(super) fn unlist(&mut self, heap: &mut Heap, name: &str) -> Option<SubtreeId> {
         let (names, subtree) = self.0.as_deref_mut()?;
         names.remove(heap, name).then_some(*subtree)
@@ -329,8 +331,9 @@ impl Deref for Children {
 }
 
 impl Clone for Znode {
-    /// Only the map that stores a znode may clone it, because the clone and the original share their set of children.
-    /// The sharing is safe when the clone replaces the original in the current version.
+    /// Only the map that stores this znode may call `clone`. The set of children is not copied, so the clone and the
+    /// original share it. This is safe in the map, because there the clone replaces the original in the current
+    /// version.
     fn clone(&self) -> Self {
         Self { path: self.path.clone(), data: self.data.clone(), children: self.children.share(), ..*self }
     }
@@ -417,8 +420,8 @@ pub(super) struct Owner {
 }
 
 impl Clone for Owner {
-    /// Only the map that stores the `Owner` entries may call this, because the clone shares `paths` with the original.
-    /// Sharing is safe when the clone replaces the original in the current version.
+    /// Shares `paths` with the original instead of copying it. This is safe only if the clone replaces the original in
+    /// the current version of the tree. Therefore only the map that stores the `Owner` entries may call this method.
     fn clone(&self) -> Self {
         Self { session: self.session, paths: self.paths.share() }
     }

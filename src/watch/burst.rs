@@ -1,9 +1,10 @@
 //! Fires the watches of many events together. This is needed when a batch has so many events that firing their watches
 //! one event at a time would take too long.
 //!
-//! [`WatchTable::fire`] visits every watcher of every event. A [`Burst`] instead first records, for each watched path,
-//! a bit set of the events that concern the path. The burst then visits each watcher of these paths once, and gives the
-//! watcher all its events as one bit set. The result is the same as firing the events one by one.
+//! [`WatchTable::fire`] visits a watcher once per event, whereas a [`Burst`] handles many events in one visit. The
+//! burst first groups the events by watched path, in one bit set per path. It then visits each watcher of these paths
+//! once, and delivers all events for that watcher as one bit set. The result is the same as firing the events one by
+//! one.
 //!
 //! Often the same clients watch many paths, for example each child of a znode. Consecutive paths with identical watcher
 //! lists therefore form a *run*, and the burst visits only one list per run.
@@ -42,11 +43,11 @@ pub struct Burst {
     touched: Vec<Touched>,
     /// Maps the slot of each touched path to the path's index in `touched`.
     by_slot: HashMap<PathSlot, usize, FixedState>,
-    /// The indexes in `touched` of the watched paths that each event concerns. The indexes are appended in the order of
-    /// the events.
+    /// Lists the watched paths that the events concern, in event order. Each event appends one entry per path: that
+    /// path's index in `touched`.
     log: Vec<usize>,
-    /// The watchers whose events were [taken](Self::take) before the burst fired. Each entry holds the value of
-    /// `events` and the length of `log` at that watcher's last `take` call.
+    /// Remembers which events a watcher has already received through [`take`](Self::take), so that it does not receive
+    /// them twice. Each entry stores `events` and `log.len()` as they were at the watcher's last `take` call.
     early: HashMap<Watcher, (Events, usize), FixedState>,
     /// Scratch space in which the events of each watcher are collected while the burst fires. At other times, all
     /// entries are zero.
@@ -66,8 +67,8 @@ struct Touched {
     above: Option<usize>,
 }
 
-/// For each watch mode, the set of events that it receives. The events belong to one path, or to several paths that
-/// have the same watchers.
+/// The events that a watcher receives, as one set per watch mode. One value covers the events of one path, or of
+/// several paths that have the same watchers.
 #[derive(Clone, Copy, Default)]
 struct ByMode([Events; MODE_BITS as usize]);
 
@@ -100,7 +101,8 @@ impl Touched {
 /// The watchers to notify of a burst of events, and statistics on the watches that fired.
 #[derive(Debug, Default)]
 pub struct Fired {
-    /// Each watcher with the events that it has not taken yet. Every listed watcher has at least one such event.
+    /// The watchers to notify, each with a non-empty set of events. The set omits events that the watcher received
+    /// early, through `Burst::take`.
     pub watchers: Vec<(Watcher, Events)>,
     /// The number of watchers of each event. The counters are bit-sliced, so that one addition updates many events: bit
     /// `e` of `digits[n]` is bit `n` of the count for event `e`.
@@ -121,8 +123,8 @@ impl Fired {
         self.digits[1..].iter().fold(0, |shared, digit| shared | digit)
     }
 
-    /// For each watcher in `watchers`, adds the events that it must receive to its entry in `heard`. Returns the union
-    /// of the watchers' modes.
+    /// Looks up in `by_mode` which events each of the `watchers` must receive. Adds those events to the watcher's entry
+    /// in `heard`. Returns all watch modes that any of these watchers uses.
     #[inline(never)]
     fn collect(&mut self, watchers: &Watchers, by_mode: &ByMode, heard: &mut [Events]) -> Modes {
         self.steps += watchers.words().len();
@@ -142,8 +144,9 @@ impl Fired {
         all_modes
     }
 
-    /// Adds `events` to each watcher's entry in `heard`. Each item of `words` encodes one watcher and its modes. If a
-    /// watcher's entry was empty, the watcher is also added to the list of watchers that have events.
+    /// Records that the watchers in `words` must receive `events`. Each word encodes one watcher and its modes. `heard`
+    /// is indexed by watcher, and collects each watcher's events. When a watcher gets its first event, it is also added
+    /// to `self.watchers`.
     fn give(&mut self, events: Events, words: impl Iterator<Item = u32>, heard: &mut [Events]) {
         if events == 0 {
             return;
@@ -182,8 +185,8 @@ impl Burst {
         self.events == Events::MAX
     }
 
-    /// Adds an event without visiting its watchers. Returns `false` and adds nothing if the event affects no watched
-    /// path.
+    /// Adds an event to the burst, but does not visit the event's watchers yet. If the event affects no watched path,
+    /// adds nothing and returns `false`.
     ///
     /// # Panics
     /// If the burst is full.
@@ -206,9 +209,11 @@ impl Burst {
         is_watched
     }
 
-    /// Adds `event` to each watched ancestor of `path`. The function looks up the ancestors in `table` only until it
-    /// finds one that an earlier event has already reached. That event has linked the remaining ancestors through
-    /// `Touched::above`, and following these links is much faster.
+    /// Adds `event` to each watched ancestor of `path`.
+    ///
+    /// Looking up ancestors in `table` is slow, so each one that is found gets a link to the next (`Touched::above`).
+    /// The search goes from `path` towards the root. Once it finds an ancestor that an earlier event has visited, it
+    /// follows the existing links instead.
     fn add_to_ancestors(&mut self, table: &WatchTable, path: &str, event: Events) {
         let (mut previous, mut known) = (None::<usize>, None);
         for slot in table.paths.above(path) {
@@ -251,8 +256,9 @@ impl Burst {
             let touched = &self.touched[*at];
             all | ByMode::default().with(touched).heard_by(table.paths.watchers(touched.slot).modes(watcher))
         };
-        // Search the shorter of two lists, because either can be long: the paths that this watcher watches, and the
-        // paths with events since the last `take` for this watcher.
+        // The events can be found through either of two lists. `own` holds the paths that this watcher watches. `new`
+        // holds the paths that got events since the last `take` for this watcher. Either list can be long, so search
+        // the shorter one.
         let (own, new) = (left.slots.as_slice(), &self.log[logged..]);
         let heard = if own.len() < new.len() {
             own.iter().filter_map(|slot| self.by_slot.get(&PathSlot(*slot))).fold(0, add)
@@ -275,8 +281,8 @@ impl Burst {
                 |next: &&Touched| next.spent() == first.spent() && table.paths.watchers(next.slot) == watchers;
             let run;
             (run, rest) = rest.split_at(1 + rest[1..].iter().take_while(is_alike).count());
-            // The paths in `run` have equal watcher lists, so only the first list is visited. The other lists were only
-            // compared, which takes about an eighth of the time of a visit.
+            // All paths in `run` have the same watchers, so `collect` visits only the first path's watcher list. Count
+            // the work of comparing the other lists: a comparison costs about an eighth of a visit.
             fired.steps += (run.len() - 1) * watchers.words().len() / 8;
             let by_mode = run.iter().fold(ByMode::default(), ByMode::with);
             if fired.collect(watchers, &by_mode, &mut self.heard) & first.spent() != 0 {

@@ -1,15 +1,18 @@
 //! The watch table: which connection watches which path. It combines Apache's data and child `WatchManager`s.
 //!
-//! Each shard has one [`WatchTable`] for its connections. The table is compact because an installation may have
-//! millions of watches. Each watched path is stored once, in a *slot*. Each path has a sorted list of its watchers, and
-//! each watcher has a list of its paths. A watch takes four bytes in the first list, and about four in the second. An
-//! entry in the first list is a 32-bit word that holds a watcher and its watch modes. Up to four such words are stored
-//! inline in the path's slot.
+//! Each shard has one [`WatchTable`] for its connections. An installation may have millions of watches, so the table is
+//! compact. It stores each watched path only once, in a *slot*.
 //!
-//! **Long paths.** As in Apache, clients may set any number of watches. But a path can be as long as a request, and 300
-//! watches on 1 MB paths would hold 300 MB. The bytes of a path beyond the first [`SHORT_PATH_BYTES`] are its *long
-//! bytes*. Their total is limited per watcher ([`LONG_BYTES_MAX`]) and per table ([`ALL_LONG_BYTES_MAX`]). A path
-//! counts once for each of its watchers, because each watcher gets its own copy of an event.
+//! A watch appears in two lists, and takes about four bytes in each. Each watcher has a list of its paths, and each
+//! path has a sorted list of its watchers. In a path's list, one 32-bit word holds a watcher and its watch modes. Up to
+//! four such words are stored inline in the path's slot.
+//!
+//! **Long paths.** As in Apache, clients may set any number of watches, but the table limits the memory for long paths.
+//! A path can be as long as a request, so 300 watches on 1 MB paths would hold 300 MB.
+//!
+//! The first [`SHORT_PATH_BYTES`] of a path do not count, and the remaining bytes are its *long bytes*. The total of
+//! long bytes is limited per watcher ([`LONG_BYTES_MAX`]) and per table ([`ALL_LONG_BYTES_MAX`]). A path counts once
+//! for each of its watchers, because each watcher gets its own copy of an event.
 //!
 //! These limits never reject a watch on a short path. The shard has a separate limit on the memory of all watches
 //! ([`WatchTable::bytes`]).
@@ -46,8 +49,8 @@ use crate::wire::watch_event::EventType;
 pub struct Watcher(pub u32);
 
 impl Watcher {
-    /// The maximum number of watchers per table. A watcher's number must fit in one 32-bit word together with its
-    /// modes, and one value of that word is reserved to mark unused positions.
+    /// The maximum number of watchers per table. The table packs a watcher's number and its watch modes into one 32-bit
+    /// word, which limits the number. One value of the word is reserved to mark unused positions.
     pub const MAX: u32 = (1 << (32 - MODE_BITS)) - 1;
 }
 
@@ -165,12 +168,12 @@ pub struct WatchSummary {
     pub watches: usize,
 }
 
-/// The number of bytes at the start of each path that are exempt from `LONG_BYTES_MAX` and `ALL_LONG_BYTES_MAX`. Real
-/// paths have a few hundred bytes at most.
+/// This many bytes at the start of each path do not count towards `LONG_BYTES_MAX` and `ALL_LONG_BYTES_MAX`. So these
+/// limits do not affect ordinary paths, which have a few hundred bytes at most.
 pub const SHORT_PATH_BYTES: usize = 1024;
 
-/// The limit on the total size of one watcher's paths, in bytes. The first [`SHORT_PATH_BYTES`] of each path do not
-/// count. The limit is enough for eight requests of maximum size.
+/// Limits how many bytes one watcher may use for very long paths. Only the bytes after the first [`SHORT_PATH_BYTES`]
+/// of each path count. The limit is large enough for the paths of eight requests of maximum size.
 pub const LONG_BYTES_MAX: usize = 8 << 20;
 
 /// Like `LONG_BYTES_MAX`, but limits the total over all watchers of a table.
@@ -232,8 +235,9 @@ const PATH_OVERHEAD_BYTES: usize = 80;
 /// The memory that one watch uses: 4 bytes in its path's list of watchers, and 4 bytes in its watcher's list of paths.
 const WATCH_BYTES: usize = 8;
 
-/// The slack for stale entries in a watcher's list. They are removed once the list's length exceeds `2 * live +
-/// STALE_SLACK`, where `live` is the number of paths that the watcher still watches.
+/// Delays the cleanup of a watcher's list of paths. When a watch fires, its entry stays in that list and becomes stale.
+/// The stale entries are removed once the list is longer than `2 * live + STALE_SLACK`. Here `live` is the number of
+/// paths that the watcher still watches.
 const STALE_SLACK: usize = 8;
 
 impl WatchTable {
@@ -358,8 +362,9 @@ impl WatchTable {
         steps
     }
 
-    /// Whether an event at `path` may trigger more than `max` recursive watches on its ancestors. There can be far more
-    /// such watches than watchers, because one watcher can watch every ancestor.
+    /// Whether the ancestors of `path` may have more than `max` recursive watches in total. An event at `path` would
+    /// trigger these watches. They can far outnumber the watchers, because one watcher can have a watch on every
+    /// ancestor.
     #[inline]
     pub fn has_more_above(&self, path: &str, max: usize) -> bool {
         self.recursive_watches > max
@@ -379,8 +384,9 @@ impl WatchTable {
 
     /// Whether a watcher has a watch of type `kind` at `path`.
     pub fn contains(&self, path: &str, kind: WatcherType, watcher: Watcher) -> bool {
-        // Apache stores a persistent watch in both its table of data watches and its table of child watches. It checks
-        // only the data table for such a watch, which gives the same result as the check below.
+        // For a persistent watch, the check below accepts the data mode or the child mode, while Apache checks only its
+        // data watches. The result is the same, because a persistent watch always counts as both a data watch and a
+        // child watch.
         self.paths.find(path).is_some_and(|place| self.paths.watchers(place.slot).modes(watcher) & kind.modes() != 0)
     }
 
@@ -502,9 +508,11 @@ impl WatchTable {
         })
     }
 
-    /// Removes the one-shot watch modes in `spent` from all watchers of the paths in `slots`. These paths must have
-    /// identical watcher lists, so that one pass serves them all. The caller releases each path that has no watchers
-    /// left.
+    /// Removes one-shot watches from the paths in `slots`. `spent` names the watch modes that every watcher of these
+    /// paths loses.
+    ///
+    /// All the paths must have identical watcher lists, because the function updates one list and copies it to the
+    /// others. Afterwards, the caller must release each path that has no watchers left.
     fn spend(&mut self, slots: &[PathSlot], spent: Modes) {
         let [first, others @ ..] = slots else { return };
         let weight = self.weight_of(slots);
@@ -545,8 +553,8 @@ impl WatchTable {
         })
     }
 
-    /// Subtracts `weight` from the counters of each of `watchers`, after they have stopped watching some paths.
-    /// `weight` is the total for those paths.
+    /// Lowers the usage counters of `watchers`, which have all stopped watching the same set of paths. `weight` is the
+    /// amount that this set of paths had added to each watcher's counters.
     #[inline]
     fn no_longer_watching(&mut self, weight: Weight, watchers: impl Iterator<Item = Watcher> + Clone) {
         if weight.long_bytes > 0 {
@@ -573,8 +581,9 @@ impl WatchTable {
         self.long_bytes -= bytes;
     }
 
-    /// Removes stale slots from a watcher's list if there are too many. A watch that fires is not removed from the list
-    /// at once, so this sweep keeps the list's length proportional to the number of live watches.
+    /// Removes stale slots from a watcher's list once there are too many. A slot becomes stale when its watch fires,
+    /// because firing does not update the list. This sweep keeps the list's length proportional to the number of live
+    /// watches.
     fn sweep_if_stale(&mut self, watcher: Watcher) {
         let left = &mut self.left[watcher.0 as usize];
         if left.slots.as_slice().len() > 2 * left.live as usize + STALE_SLACK {

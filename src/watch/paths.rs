@@ -5,8 +5,8 @@
 //! skip other paths without reading their slots. This matters because most lookups are for unwatched paths: such a
 //! lookup costs one cache miss instead of one per probed slot.
 //!
-//! Invariants: a slot is in the index if and only if it is in use; the index is at most three quarters full; there are no
-//! tombstones, so a table that has emptied is as fast as a new one.
+//! The index contains exactly the slots that are in use, and it is at most three quarters full. A deletion leaves no
+//! tombstone, so an emptied table is as fast as a new one.
 
 use foldhash::fast::FixedState;
 use std::hash::BuildHasher;
@@ -32,7 +32,8 @@ pub(super) struct IndexEntry {
 /// Marks a free index entry.
 const NO_SLOT: PathSlot = PathSlot(u32::MAX);
 const FREE: IndexEntry = IndexEntry { slot: NO_SLOT, hash: 0 };
-/// Paths are hashed in blocks of this many bytes, so that a long path and its ancestors can share the work of hashing.
+/// Long paths are hashed in blocks of this many bytes. A path starts with the same blocks as its ancestors, so hashing
+/// an ancestor can reuse the work for those blocks.
 const BLOCK: usize = 256;
 /// The index does not shrink below this length.
 const INDEX_MIN: usize = 16;
@@ -87,9 +88,9 @@ impl Paths {
         self.hash_prefix(&self.states(path), path)
     }
 
-    /// Returns the hash of `prefix`, which is a full path or an ancestor of that path. `states` must be the running
-    /// hashes of the full path, from [states](Self::states). They cover the earlier blocks, so this function hashes
-    /// only the last block of `prefix`.
+    /// Returns the hash of `prefix`, which is a path or one of its ancestors. Long paths are hashed block by block.
+    /// `states` must hold the running hash after each block of the whole path, as returned by [states](Self::states).
+    /// This function reuses those hashes, so it hashes only the last block of `prefix`.
     fn hash_prefix(&self, states: &[u64], prefix: &str) -> u32 {
         let hash = match prefix.len().saturating_sub(1) / BLOCK {
             0 => self.hasher.hash_one(prefix),
@@ -98,8 +99,8 @@ impl Paths {
         upper_half(hash)
     }
 
-    /// Returns the running hash after each block of `path` except the last block. Element `i` covers blocks 0 to `i`.
-    /// The result is empty for a path of at most one block.
+    /// Hashes `path` block by block, and returns the intermediate hashes. Element `i` is the hash of blocks 0 to `i`.
+    /// The last block is left out, so a path that fits into one block yields an empty result.
     fn states(&self, path: &str) -> Vec<u64> {
         let blocks = path.len().saturating_sub(1) / BLOCK;
         let mut state = 0;
@@ -115,9 +116,10 @@ impl Paths {
 
     /// The watched ancestors of `path`, nearest first.
     ///
-    /// A path of n bytes can have n / 2 ancestors. Hashing or comparing each ancestor from its first byte would take
-    /// quadratic time. So each block of `path` is hashed once and the result is reused for all ancestors, and
-    /// [`Prefixes`] avoids repeated comparisons.
+    /// A path of n bytes can have n / 2 ancestors. Hashing or comparing each ancestor from its first byte would
+    /// therefore take quadratic time. To avoid repeated hashing, this function hashes `path` once, in blocks, and
+    /// reuses the intermediate hashes for all ancestors. To avoid repeated comparisons, it caches their results in
+    /// [`Prefixes`].
     pub(super) fn above(&self, path: &str) -> impl Iterator<Item = PathSlot> {
         let states = self.states(path);
         let mut previous = None;
@@ -130,9 +132,11 @@ impl Paths {
 
     /// Whether the path stored in `slot` equals `ancestor`.
     ///
-    /// `previous` is the slot of the last watched ancestor that `above` found, if any. The path in `previous` always
-    /// starts with `ancestor`. If it is also known to start with the stored path, equal lengths prove that the stored
-    /// path equals `ancestor`. This saves comparing their bytes.
+    /// `previous` is the slot of the last watched ancestor that `above` found, if any. It often lets this function
+    /// avoid comparing bytes.
+    ///
+    /// `ancestor` is always a prefix of the path in `previous`. Suppose that the prefix cache shows that the path in
+    /// `slot` is also a prefix of that path. If the two prefixes have the same length, they must be equal.
     #[inline]
     fn is_ancestor(&self, slot: PathSlot, ancestor: &str, previous: Option<PathSlot>) -> bool {
         let stored = self.path(slot);
@@ -210,8 +214,9 @@ impl Paths {
         self.entries.get(slot.0 as usize).map(|entry| &*entry.path)
     }
 
-    /// The watchers of a slot, or an empty set if the slot no longer exists. The table frees all slots when its last
-    /// path is removed, but a watcher's own list of slots may still refer to them.
+    /// The watchers of a slot, or an empty set if the slot no longer exists. A caller may hold such a stale slot,
+    /// because each watcher keeps its own list of slots. Those lists are not updated when the table loses its last path
+    /// and frees all slots.
     pub(super) fn watchers(&self, slot: PathSlot) -> &Watchers {
         const NOBODY: &Watchers = &Watchers::NONE;
         self.entries.get(slot.0 as usize).map_or(NOBODY, |entry| &entry.watchers)
@@ -226,7 +231,8 @@ impl Paths {
         self.entries.iter().filter(|entry| !entry.watchers.is_empty()).map(|entry| (&*entry.path, &entry.watchers))
     }
 
-    /// The slots from this position on, including free ones. A path keeps its position while it is watched.
+    /// Iterates over the slots from index `position` to the end, including the free slots. A path stays in the same
+    /// slot while it is watched, so the caller can resume an iteration later.
     pub(super) fn slots_from(&self, position: usize) -> impl Iterator<Item = (&str, &Watchers)> {
         self.entries.get(position..).unwrap_or_default().iter().map(|entry| (&*entry.path, &entry.watchers))
     }
@@ -272,8 +278,9 @@ impl Paths {
             assert!(self.index[at].slot != NO_SLOT, "the slot of a watched path is not in the index");
             at = (at + 1) & mask;
         }
-        // Backward-shift deletion: the removed entry leaves a gap at `at`. Move a later entry into the gap if that
-        // entry's home position, which its hash selects, is at or before the gap.
+        // Backward-shift deletion. The removed entry leaves a gap at `at`, and a lookup stops at a gap. So move later
+        // entries back to fill it. A lookup starts at the entry's `home` position, which the hash selects. An entry may
+        // therefore move only if its `home` is at or before the gap.
         let mut behind = at;
         loop {
             behind = (behind + 1) & mask;

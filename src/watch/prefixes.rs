@@ -1,12 +1,13 @@
-//! Remembers which long watched paths are prefixes of each other, so that an event does not compare them again.
+//! Caches which long watched paths are prefixes of each other, so that watch events need not repeat the comparisons.
 //!
 //! An event must find the watched ancestors of its path. The lookup uses hashes, but equal hashes do not prove that two
 //! paths are equal. So each ancestor that the lookup finds must also be compared byte by byte. If all ancestors of a
 //! path of 16 KB are watched, these comparisons read 64 MB per event.
 //!
-//! The search starts at the nearest ancestor. Suppose that an event on `/a/b/c` has confirmed the watched path `/a/b`
-//! as an ancestor. If `/a` is already known to be a prefix of `/a/b`, it is also a prefix of `/a/b/c`, and needs no
-//! comparison. So each long watched path remembers the last prefix that was found for it, for use by later events.
+//! To avoid most comparisons, each long watched path remembers the last watched path that was found to be its prefix.
+//! For example, an event on `/a/b/c` checks the nearest ancestor first, and confirms `/a/b` byte by byte. Suppose that
+//! `/a/b` remembers its prefix `/a` from an earlier event. Then `/a` must also be a prefix of `/a/b/c`, and needs no
+//! comparison.
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -15,8 +16,8 @@ use foldhash::fast::FixedState;
 
 use super::slot::PathSlot;
 
-/// A cache with one entry for each long path in a watch table. The entry names the watched path that was most recently
-/// found to be a prefix of the long path.
+/// The prefix cache of a watch table. For each long watched path, it remembers the watched path that was most recently
+/// found to be its prefix.
 #[derive(Clone, Debug)]
 pub(super) struct Prefixes {
     by_slot: HashMap<PathSlot, LongPath, FixedState>,
@@ -47,9 +48,9 @@ impl Prefixes {
         self.by_slot.remove(&slot);
     }
 
-    /// Whether the path in slot `shorter` is a prefix of the path in slot `longer`. Each path caches the last prefix
-    /// that was found for it. On a cache hit, this returns true at once. Otherwise it calls `compare` for the answer,
-    /// and caches `shorter` if it is a prefix.
+    /// Whether the path in slot `shorter` is a prefix of the path in slot `longer`. The longer path remembers the last
+    /// prefix that was found for it. If that is `shorter`, no comparison is needed. Otherwise this function calls
+    /// `compare`, and remembers a positive answer.
     ///
     /// # Panics
     /// If one of the paths was not [added](Self::add).

@@ -449,8 +449,8 @@ fn a_shared_path_counts_once_for_the_table_and_for_each_watcher() {
     assert_eq!((table.bytes(), table.bytes_of(A), table.bytes_of(B)), (root + 1, 0, root));
 }
 
-/// The test generates random bursts of every length. In some cases, a watcher takes its events before the burst is
-/// fired.
+/// Firing events together in a burst must give the same result as firing them one by one. The test uses random bursts
+/// of every length. Sometimes it also fetches one watcher's events early with `Burst::take`, before the burst is fired.
 #[test]
 fn a_burst_agrees_with_single_events() {
     let mut seed = 0x9E37_79B9_7F4A_7C15_u64;

@@ -22,8 +22,8 @@ pub enum CreateMode {
 }
 
 impl CreateMode {
-    /// Decodes a request's flags, like Apache's `CreateMode.fromFlag`. `ttl_ms` is used only for the TTL modes. This
-    /// function does not validate it.
+    /// Decodes a request's flags, like Apache's `CreateMode.fromFlag`. The TTL modes store `ttl_ms` without validating
+    /// it, and the other modes ignore it.
     pub const fn from_flags(flags: i32, ttl_ms: i64) -> Option<Self> {
         Some(match flags {
             0 => Self::Persistent,

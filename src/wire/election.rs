@@ -4,8 +4,9 @@
 //! compares the dialer's id with its own to decide whether the connection stays open (`server::peers`). All input is
 //! untrusted, so the decoder never panics, and it checks each length before it allocates.
 //!
-//! Decoding is exactly as lenient as Apache's, because peers may run older versions during an upgrade. It accepts a
-//! bare server id as the handshake (3.4), notifications of 28 and 40 bytes, and trailing bytes.
+//! The decoder is exactly as lenient as Apache's, because peers may run older versions during an upgrade. It accepts
+//! the handshake of ZooKeeper 3.4, which is only a server id. It also accepts the older notification formats of 28 and
+//! 40 bytes, and it ignores trailing bytes.
 //!
 //! Sources: `QuorumCnxManager` (`InitialMessage.parse`, `RecvWorker`), `FastLeaderElection`
 //! (`Messenger.WorkerReceiver`, `buildMsg`).
@@ -31,8 +32,8 @@ pub const ANONYMOUS_OBSERVER: ServerId = ServerId(i64::MAX);
 /// The notification version that this server sends.
 pub const NOTIFICATION_VERSION: i32 = 2;
 
-/// Malformed input on the election port. A bad [`Notification`] is only dropped. After any other error the connection
-/// must be closed.
+/// Malformed input on the election port. If a [`Notification`] is malformed, the caller drops it and keeps the
+/// connection open. After any other error, the caller must close the connection.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum ElectionDecodeError {
     /// The first number is negative but not a known handshake version.
@@ -237,7 +238,8 @@ pub struct Notification {
     pub election_epoch: i64,
     /// The epoch of the candidate's history, or of the established leader.
     pub peer_epoch: i64,
-    /// The version of the message format, or 0 if the message has no version field or the decoder does not read it.
+    /// The version of the message format. It is 0 for messages from ZooKeeper 3.4 and earlier (see the table at
+    /// `decode`).
     pub version: i32,
     /// The text of the sender's configuration (`quorum::Membership::parse_text`). `None` in version 1 and earlier.
     pub config: Option<String>,

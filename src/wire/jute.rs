@@ -107,8 +107,8 @@ impl<'a> Reader<'a> {
         self.ustring_opt()?.ok_or(DecodeError::NullPath)
     }
 
-    /// The element count of a vector; `None` is null. Other negative counts read as 0. The count is untrusted: do not
-    /// use it to size an allocation.
+    /// Reads the element count of a vector. Returns `None` for -1, which marks a null vector, and 0 for any other
+    /// negative count. The count is untrusted: do not use it to size an allocation.
     pub fn count(&mut self) -> Result<Option<usize>, DecodeError> {
         Ok(match self.i32()? {
             -1 => None,

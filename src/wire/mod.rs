@@ -1,7 +1,8 @@
 //! Wire formats: ZooKeeper's jute encoding, its protocol records and its transactions.
 //!
-//! Decoding borrows from the frame and treats it as untrusted. It can only fail with a
-//! [`DecodeError`](jute::DecodeError). Encoding appends to a `Vec<u8>`. This module does not interpret the records.
+//! This module only decodes and encodes records, and does not interpret them. The decoders treat their input as
+//! untrusted: invalid input causes a [`DecodeError`](jute::DecodeError), never a panic. Decoded values borrow from the
+//! input frame. The encoders append to a `Vec<u8>`.
 //!
 //! Decoding is as lenient as Apache's, because clients rely on that. Trailing bytes are ignored, a vector of negative
 //! length is empty, and invalid UTF-8 reads as U+FFFD (which no valid path contains).

@@ -15,7 +15,8 @@ pub fn is_valid(path: &str) -> bool {
     if bytes == b"/" {
         return true;
     }
-    // Every write calls this, and nearly all paths are ASCII. This fold can check many bytes at once.
+    // Check for printable ASCII first, because every write calls this function and nearly all paths are ASCII. A fold
+    // has no early exit, so the compiler can make it check many bytes at once.
     let is_plain = bytes.iter().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
     bytes.first() == Some(&b'/')
         && (is_plain || path.chars().all(is_allowed))

@@ -1,10 +1,12 @@
 //! The packets between a leader and its learners (Apache's `QuorumPacket` and `LearnerInfo`; `Leader` defines the
 //! types).
 //!
-//! The stream is raw jute without a length prefix per packet, so a packet's end is found only by parsing its fields.
-//! [`PacketReader`] takes bytes from the socket and returns complete packets. It trusts no length field and allocates
-//! only for bytes that have arrived. It buffers at most one maximum-size packet plus the bytes of the latest `push`
-//! call. Packet data is a slice of the read buffer, so a proposal is passed on to the log and the tree without a copy.
+//! The packets are encoded in jute and have no length prefix. So a packet's end can be found only by parsing its
+//! fields. [`PacketReader`] does this: it takes bytes from the socket and returns complete packets.
+//!
+//! The reader does not trust the length fields inside a packet, and allocates memory only for bytes that have arrived.
+//! It buffers at most one packet of maximum size, plus the bytes of the latest `push` call. A packet's data is a slice
+//! of that buffer, so a proposal reaches the log and the tree without a copy.
 //!
 //! A SNAP packet is followed by a snapshot body, which is not a packet. To read the snapshot, the caller takes the
 //! buffered bytes out of the reader with [`PacketReader::take_rest`]. Bytes after the end of the snapshot belong to the
@@ -62,9 +64,9 @@ packet_types! {
     ACK = 3;
     /// Leader to follower: the proposal is committed.
     COMMIT = 4;
-    /// Both directions: a heartbeat. The learner's reply lists the sessions whose clients were active. Unlike Apache's
-    /// leader, this server also puts data in its PING: the sessions that have moved from that learner to another
-    /// server.
+    /// Both directions: a heartbeat. The learner's reply lists the sessions whose clients were active. Our leader's
+    /// PING lists the sessions that have moved from that learner to another server. Apache's leader sends no data in
+    /// its PING.
     PING = 5;
     /// Learner to leader: asks whether a session is alive. Leader to learner: the answer.
     REVALIDATE = 6;
@@ -324,8 +326,10 @@ pub fn moved_to_bytes(sessions: &[SessionId]) -> Bytes {
 }
 
 /// Builds the leader's refusal of a REVALIDATE. The leader refuses if the session is live, but the requesting learner
-/// is not allowed to serve it. The refusal is sent in a PING, as two entries in the list for [`moved_to_bytes`]: the
-/// session's id, then [`SessionId::NONE`]. Learners of earlier releases do not recognize this pair, and treat the
+/// is not allowed to serve it.
+///
+/// The refusal travels in a PING, in the list of moved sessions (see [`moved_to_bytes`]). It consists of two entries:
+/// the session's id, then [`SessionId::NONE`]. Learners of earlier releases do not recognize this pair, and treat the
 /// session as moved.
 pub const fn withheld(session: SessionId) -> [SessionId; 2] {
     [session, SessionId::NONE]
@@ -341,7 +345,8 @@ pub fn decode_moved(data: &[u8]) -> Result<Vec<SessionId>, DecodeError> {
     Ok(sessions)
 }
 
-/// The data of the learner's REVALIDATE: a session and the timeout its client asked for, in milliseconds.
+/// Encodes the data of a learner's REVALIDATE packet: the session id and the timeout that the client requested, in
+/// milliseconds.
 pub fn revalidate_to_bytes(session: SessionId, timeout_ms: i32) -> Bytes {
     touches_to_bytes(&[(session, timeout_ms)])
 }
@@ -386,11 +391,11 @@ pub struct PacketReader {
     /// incomplete packet repeatedly.
     needed: usize,
     data_max: usize,
-    /// How far the client identities (`authinfo`) of the first packet in `unread` have been scanned. They follow the
-    /// packet's data, so this is `None` until the data has arrived.
+    /// The progress of the scan through the client identities (`authinfo`) of the first packet in `unread`. In a
+    /// packet, the identities come after the data. This field is therefore `None` until all of the data has arrived.
     skim: Option<Skim>,
-    /// A packet whose client identities exceed `IDENTITIES_BYTES_MAX`. Its header and data have been taken from
-    /// `unread`, and its identities are discarded as they arrive.
+    /// The packet that is being read, if its client identities exceed `IDENTITIES_BYTES_MAX`. The reader has already
+    /// taken the packet's header and data out of `unread`. It discards the identities as they arrive.
     oversized: Option<Oversized>,
 }
 
@@ -475,8 +480,9 @@ impl PacketReader {
         Ok(Some(finish(packet, kind, zxid, data_len, authinfo)))
     }
 
-    /// Discards the buffered identities of a packet that exceeds `IDENTITIES_BYTES_MAX`. Once the last identity has
-    /// been discarded, returns the packet with an empty list of identities.
+    /// Skips a packet's list of identities because the list is larger than `IDENTITIES_BYTES_MAX`. Each call discards
+    /// the part of the list that has arrived so far. When the whole list has been discarded, returns the packet with an
+    /// empty list.
     fn skip_identities(&mut self) -> Result<Option<QuorumPacket>, DecodeError> {
         let Some(oversized) = &mut self.oversized else { return Ok(None) };
         let is_whole = oversized.skim.go_on(&self.unread)?;
@@ -510,14 +516,14 @@ fn finish(
     QuorumPacket { kind, zxid, data, authinfo }
 }
 
-/// The progress of a scan through the identities that follow a packet's data. Keeping it ensures that each identity is
-/// scanned only once, even if the packet arrives in many pieces.
+/// Remembers how far the reader has scanned the list of identities at the end of a packet. If the packet arrives in
+/// many pieces, the scan resumes here instead of starting over.
 #[derive(Clone, Copy, Debug)]
 struct Skim {
     /// The number of strings that remain to be scanned. Each identity has two: its scheme and its id.
     texts: u64,
-    /// The offset of the next string to scan or, if no string remains, of the packet's end. The bytes at this offset
-    /// may not have arrived yet.
+    /// The offset of the next string to scan. After the last string, this is the offset of the packet's end. The bytes
+    /// at this offset may not have arrived yet.
     next: usize,
 }
 

@@ -1,6 +1,7 @@
 //! Decoded request bodies. Each borrows its data from the frame that carried the request.
 //!
-//! A null path is an error. A null buffer stays null, because a znode's data may be null.
+//! The wire format can encode a string or a byte buffer as null. Decoding fails if a path is null. A null buffer is
+//! decoded as `None`, because a znode's data may be null.
 
 use std::borrow::Cow;
 

@@ -22,8 +22,8 @@ use super::txn::{TxnDigest, TxnHeader};
 /// Random bytes that only servers know.
 pub type Secret = [u8; 16];
 
-/// Keys are numbered by a counter, the generation, which wraps around at this value. Each session id contains the
-/// generation of the key that was in use when the id was chosen.
+/// How many different key numbers exist. A key's number is called its generation, and wraps around to 0 at this value.
+/// Each session id contains the number of the key that was in use when the id was chosen.
 pub const GENERATIONS: u8 = 64;
 
 /// Whether the members of an ensemble use a key.
@@ -31,8 +31,8 @@ pub const GENERATIONS: u8 = 64;
 pub enum KeyStage {
     /// All members know the key, and new sessions get passwords derived from it.
     InUse,
-    /// The key is no longer used, because a server that does not know it has joined. Clients get passwords that are
-    /// computed with Apache's algorithm.
+    /// The key is no longer used, because a server without support for keys has joined the ensemble. Clients get
+    /// passwords that are computed with Apache's algorithm.
     Withdrawn,
 }
 
@@ -75,8 +75,8 @@ const OFFSET: usize = TxnHeader::LEN + 4 + TxnDigest::LEN;
 const SCHEME: &str = "zoo-session-key";
 
 impl SessionKey {
-    /// The maximum number of bytes that a key adds to a transaction record: 18 for the key, plus padding in place of
-    /// the digest if the record has none.
+    /// The maximum number of bytes that a key adds to a transaction record. The key itself takes 18 bytes and follows
+    /// the record's digest. In a record without a digest, zeros must also fill the digest's place.
     pub const LEN: usize = TxnDigest::LEN + 18;
 
     /// Returns a copy of this key that is marked as withdrawn.
@@ -133,9 +133,9 @@ impl SessionKey {
 impl KeyChange {
     /// Returns the key change that a transaction record contains, if any. Nearly all records contain none.
     ///
-    /// In an error transaction, the key is in the trailing bytes. An Apache leader drops these bytes when it sends the
-    /// transaction to a learner. That learner still recognizes a withdrawal of the key, because the error code alone
-    /// identifies it.
+    /// A key change can be stored in an error transaction, with the key appended after the error code. An Apache leader
+    /// drops the appended key when it sends the transaction to a learner. The learner can still tell that a key was
+    /// withdrawn (taken out of use), because a withdrawal has its own error code.
     pub fn of_record(record: &[u8]) -> Option<Self> {
         let number = |at: usize| Some(i32::from_be_bytes(*record.get(at..)?.first_chunk()?));
         let carried = || record.get(OFFSET..).and_then(SessionKey::from_bytes).map(Self::Set);
@@ -242,8 +242,8 @@ mod tests {
         assert_eq!(KeyChange::of_record(&withdrawn), Some(KeyChange::Withdraw));
         let refused = record(OpCode::ERROR, Txn::Error { err: ErrorCode::NO_NODE }, None);
         assert_eq!(KeyChange::of_record(&refused), None);
-        // Client data must not be mistaken for a key, even if it looks like one. So only transactions without client
-        // data can carry a key.
+        // A client could write data that looks like a session key. So `of_record` looks for a key only in transaction
+        // types that hold no client data.
         let mut data = record(OpCode::SET_DATA, Txn::Error { err: KEY_WITHDRAWN }, None);
         KEY.append_to(&mut data, 0);
         assert_eq!(KeyChange::of_record(&data), None);

@@ -327,7 +327,8 @@ impl<'a> TxnRecord<'a> {
             TxnDigest::LEN.. => Some(TxnDigest { version: reader.i32()?, tree: reader.i64()?.cast_unsigned() }),
             _ => None,
         };
-        // Version 0 means "no digest": the bytes are zero padding that precedes a session key (see `session_key`).
+        // A digest with version 0 is only padding, so ignore it. A session key is stored after the digest, so a record
+        // with a key but no digest has zeros there (see `session_key`).
         Ok(Self { header, txn, digest: digest.filter(|digest| digest.version != 0) })
     }
 

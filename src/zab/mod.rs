@@ -25,20 +25,24 @@
 //!
 //! # State after an interrupted synchronization
 //!
-//! After each durable step, a learner's disk holds a prefix of some leader's history (ZOOKEEPER-3642, ZOOKEEPER-5094).
-//! A DIFF appends committed records in order. TRUNC is one durable step that completes before any append. A snapshot is
-//! built beside the old state and replaces it atomically. So [`LearnerAction::Abandon`] may come at any point, and
-//! these rules then apply:
+//! A synchronization can safely be interrupted at any point. After each durable step, the learner's disk holds a prefix
+//! of some leader's history (ZOOKEEPER-3642, ZOOKEEPER-5094). DIFF appends committed records in order. TRUNC is one
+//! durable step that completes before any append. SNAP builds the new state beside the old one, then replaces the old
+//! one atomically.
+//!
+//! When [`LearnerAction::Abandon`] interrupts a synchronization, these rules apply:
 //! - The caller discards a partly received snapshot.
 //! - The caller waits for a pending truncation or installation, then uses the state on disk.
 //! - Appended records stay. The last durable one is the last zxid for the next term.
 //! - The tree keeps every record that a `Commit` applied. If a later `Truncate` removes such a record, the caller
 //!   rebuilds the tree from disk.
 //!
-//! Both state machines raise currentEpoch to the epoch of the last record in the log, if the saved value is lower. This
-//! is safe because records arrive in order. A log that has a record of some epoch also has that epoch's *initial
-//! history*: all the records that the epoch's leader started with. The opposite case, a currentEpoch that is ahead of
-//! the history (ZOOKEEPER-4643), cannot occur.
+//! The saved currentEpoch may be lower than the epoch of the last record in the log. Both the leader and the learner
+//! then raise currentEpoch to that record's epoch.
+//!
+//! This is safe because records arrive in order. Before any record of an epoch, a server receives that epoch's *initial
+//! history*: all the records that its leader started with. So currentEpoch never gets ahead of the history in the log
+//! (ZOOKEEPER-4643).
 //!
 //! # Modules
 //!
@@ -49,11 +53,13 @@
 //!
 //! # Reconfiguration
 //!
-//! A reconfig transaction contains a new configuration, whose version is the transaction's zxid. While the transaction
-//! is uncommitted, the leader needs quorums of both the old *and* the new configuration to commit later records and to
-//! stay leader. After the commit, only the new configuration counts. A server saves a proposed configuration as its
-//! *last seen* configuration before acknowledging it. The server uses both configurations to vote, lead and follow
-//! until the proposal is committed or dropped. So two leaders can never both have a quorum.
+//! A reconfig transaction contains a new configuration, whose version is the transaction's zxid. Until the transaction
+//! commits, the leader needs a quorum of the old configuration *and* a quorum of the new one. It needs both to commit
+//! later records and to stay leader. After the commit, only the new configuration counts.
+//!
+//! Before a server acknowledges the transaction, it saves the new configuration as its *last seen* configuration. Until
+//! the transaction is committed or dropped, that server uses the old and the new configuration to vote, lead and
+//! follow. So two leaders can never both have a quorum.
 //! - `leader::reconfig` tracks both quorums, chooses the next leader and hands over to it. A new leader completes its
 //!   predecessor's pending reconfiguration with NEWLEADER.
 //! - A learner first sees a configuration in its proposal ([`LearnerAction::ConfigurationSeen`]). COMMITANDACTIVATE or
@@ -88,8 +94,9 @@ pub use learner::{Learner, LearnerAction, LearnerPhase, WAITING_BYTES_MAX};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct LinkId(pub u32);
 
-/// The highest usable epoch. The limit exists because an epoch is the upper 32 bits of a signed zxid. A learner is
-/// rejected if it reports an accepted epoch at or above this limit.
+/// The highest usable epoch. An epoch is the upper 32 bits of a signed zxid, so it must fit in an `i32`. A leader must
+/// choose a higher epoch than its learners have accepted. It therefore rejects a learner whose accepted epoch is at or
+/// above this limit.
 pub const EPOCH_MAX: Epoch = Epoch(i32::MAX as u32 - 1);
 
 /// The zxid that a learner sends in its PING while it is still receiving or installing a snapshot. The first PING with
@@ -142,8 +149,9 @@ pub struct Options {
     pub last_seen: Option<Arc<Membership>>,
     /// `reconfigEnabled`. If false, the server never adopts another configuration (ZOOKEEPER-3829).
     pub reconfig_enabled: bool,
-    /// `leader.maxTimeToWaitForEpoch`, in milliseconds. A leader that still has no quorum after this time steps down as
-    /// soon as one of its voters starts a new election. If the value is `None`, the leader waits until initLimit ends.
+    /// `leader.maxTimeToWaitForEpoch`, in milliseconds. It lets a new leader give up early while it waits for a quorum.
+    /// After this time, the waiting leader steps down as soon as any voter starts a new election. With `None`, the
+    /// leader ignores such elections and waits at most until initLimit ends.
     pub max_time_to_wait_for_epoch_ms: Option<u64>,
     /// How long an elected leader waits for a quorum of servers to report their accepted epochs, in milliseconds. The
     /// wait never exceeds initLimit. The servers that voted for this leader normally connect at once. If they do not
@@ -153,17 +161,20 @@ pub struct Options {
     pub strangers: Strangers,
     /// `zookeeper.forceSnapshotSync` of a leader: always send a snapshot.
     pub force_snapshot_sync: bool,
-    /// For a learner: whether to hide the local history, so that the leader sends a snapshot. The flag applies to one
-    /// connection attempt. Set it when reconnecting to the same leader after a [`LearnerAction::Abandon`] that asks for
-    /// a snapshot. A learner that hides its history does not count towards the quorum that establishes an epoch. The
-    /// leader must therefore have a quorum without it.
+    /// For a learner: whether to make the leader send a snapshot. The learner does this by hiding its own history from
+    /// the leader. A [`LearnerAction::Abandon`] can ask for a snapshot. In that case, set this flag for the next
+    /// attempt to connect to the same leader.
+    ///
+    /// A learner that hides its history does not count towards the quorum that establishes an epoch. The leader must
+    /// therefore have a quorum without this learner.
     pub want_snapshot: bool,
-    /// For a leader: the maximum size of a record in a DIFF, in bytes. Apache's learners reject larger records. So if a
-    /// DIFF would contain one, the leader sends a snapshot instead. Only earlier releases of this server wrote such
-    /// large records.
+    /// For a leader: the maximum size of a record in a DIFF, in bytes. Apache's learners reject larger records. If a
+    /// DIFF would contain a larger record, the leader sends a snapshot instead. Such a record can only have been
+    /// written by an earlier release of this server.
     pub record_bytes_max: usize,
     /// For a learner: the leader's epoch as reported by a quorum of other members, or 0 if no quorum reported it.
-    /// Without such a report, the learner accepts only an epoch within [`Epoch::LEAP_MAX`] of its own accepted epoch.
+    /// Normally a learner rejects an epoch that exceeds its accepted epoch by more than [`Epoch::LEAP_MAX`]. This
+    /// report lets the learner accept such an epoch.
     pub reported_epoch: Epoch,
     /// The history id of this server's data.
     pub history: HistoryId,
@@ -219,9 +230,9 @@ impl Options {
     /// last known to be current. It renews the lease every half tick, so a renewal can be a whole tick late without
     /// causing a gap.
     ///
-    /// The server must stop answering a client at most two ticks after the client's session has ended. The lease stays
-    /// within that limit: a learner's lease ends at most a quarter tick after its leader's, which gives 1.75 ticks in
-    /// total.
+    /// When a session ends, a server may keep answering its client for at most two ticks. The lease length respects
+    /// that limit. The leader's lease lasts 1.5 ticks, and a learner's lease ends at most 0.25 ticks later. The total
+    /// is 1.75 ticks.
     fn lease(&self) -> Duration {
         Duration::from_millis(self.tick_ms * 3 / 2)
     }
@@ -236,11 +247,12 @@ impl Options {
     }
 
     /// Whether `server` counts towards the quorums that establish a term. A voter that joins as a follower always
-    /// counts. For a server that joins as an observer, there are two special cases.
+    /// counts. A server that joins as an observer may also be listed as a voter. The answer then depends on which
+    /// configuration lists it.
     ///
-    /// If only the proposed configuration makes it a voter, it counts, because the leader needs a quorum of that
-    /// configuration too (`SyncedLearnerTracker.addAck`). This is safe, because an observer's promises and history are
-    /// as durable as a follower's.
+    /// The observer counts if the proposed configuration lists it as a voter and the committed one does not. The leader
+    /// needs a quorum of the proposed configuration too (`SyncedLearnerTracker.addAck`). Counting the observer is safe,
+    /// because it saves its accepted epoch and its history as durably as a follower does.
     ///
     /// If it is a voter in the committed configuration, it does not count.
     fn decides_term(&self, server: ServerId, is_observer: bool) -> bool {
@@ -266,13 +278,14 @@ impl Options {
         })
     }
 
-    /// Returns `epoch` or the epoch of the newest configuration, whichever is greater. A configuration's version is a
-    /// zxid, so it contains an epoch. The leader must choose an epoch higher than the returned one. If it did not, its
-    /// reconfigurations could get lower versions than the current configuration, and members would ignore them.
+    /// Returns the greater of `epoch` and the epoch in which the newest configuration was created. A new leader must
+    /// choose a higher epoch than this result. The reason is that a configuration's version is a zxid, which starts
+    /// with the epoch. With a lower epoch, the leader's reconfigurations would get lower versions than the current
+    /// configuration, and members would ignore them.
     ///
-    /// The configuration's epoch can be the greater one if the data was wiped or restored but the configuration files
-    /// were kept. A version that is more than [`Epoch::LEAP_MAX`] epochs ahead is not from this ensemble, and is
-    /// ignored.
+    /// The configuration's epoch can exceed `epoch` if an operator wiped or restored the data but kept the
+    /// configuration files. However, if the difference is more than [`Epoch::LEAP_MAX`], the configuration's version is
+    /// not from this ensemble. In that case the function returns `epoch`.
     fn epoch_of_configuration(&self, epoch: Epoch) -> Epoch {
         let made_in = Zxid(self.newest().version.max(0)).epoch();
         if made_in.is_in_reach_of(epoch) { made_in.max(epoch) } else { epoch }

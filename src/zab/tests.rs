@@ -1,5 +1,5 @@
-//! Runs leaders and learners together under a seeded scheduler (`cluster`). No seed may lose or reorder a committed
-//! transaction, and the checkers must find planted bugs.
+//! Runs leaders and learners together under a seeded scheduler (`cluster`). A run must never lose or reorder a
+//! committed transaction, whatever its seed. The tests also inject bugs, to show that the checkers find them.
 
 mod checkers;
 mod cluster;
@@ -65,7 +65,8 @@ fn the_same_seed_gives_the_same_run() {
     }
 }
 
-/// Whether a checker finds the fault with this seed. A checker reports by panicking, and the message is irrelevant.
+/// Runs the simulation with `fault` injected, and returns whether a checker detects it. Checkers report by panicking,
+/// so any panic counts as a detection.
 fn finds(fault: Fault, seed: u64) -> bool {
     catch_unwind(AssertUnwindSafe(|| run(seed, fault))).is_err()
 }

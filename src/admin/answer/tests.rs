@@ -296,7 +296,8 @@ fn mntr_uses_apaches_names_only() {
     let known: BTreeSet<_> = APACHES.lines().collect();
     let mut status = status();
     status.monitor.figures = Figures::of(Counter::ALL, Measure::ALL, Latency::ALL);
-    // Apache's `mntr` has none of these keys. Since 3.5, only its admin server reports the count of slow fsyncs.
+    // The test allows these key prefixes as exceptions, although Apache's `mntr` does not have them. Apache does count
+    // slow fsyncs, but since 3.5 it reports that count only through its admin server.
     let ours = ["zk_stage_", "zk_op_", "zk_audit_", "zk_fsync_threshold_exceed_count"];
     let strangers: Vec<_> = answer(Word::Mntr, &status)
         .lines()

@@ -1,7 +1,7 @@
 //! Converts latencies to Prometheus's histograms, in seconds.
 //!
-//! The server records latencies in buckets that are less than 1% wide. The whole count of such a bucket goes to the
-//! Prometheus bucket that contains its midpoint.
+//! The server records latencies in its own fine buckets, each less than 1% wide. The conversion adds the whole count of
+//! a fine bucket to one Prometheus bucket: the one that contains the fine bucket's midpoint.
 
 use crate::latency;
 

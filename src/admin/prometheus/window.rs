@@ -1,8 +1,10 @@
-//! The sliding time window over which quantiles are computed for the Prometheus summaries that Apache also exports.
+//! Computes quantiles over a sliding time window. The window applies to the Prometheus summaries that this server has
+//! in common with Apache.
 //!
-//! The threads that record values know nothing about windows. Instead, this module saves a copy of all summaries every
-//! two minutes. It computes a quantile from the difference between the current values and the oldest copy. The window
-//! is therefore between eight and ten minutes long, as in Apache's server (`TimeWindowQuantiles`).
+//! The threads that record values only add to the summaries, and know nothing about windows. This module saves a copy
+//! of all summaries every two minutes, and drops each copy after ten minutes. To compute a quantile, it subtracts the
+//! oldest copy from the current values. The window is therefore between eight and ten minutes long, as in Apache's
+//! server (`TimeWindowQuantiles`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -56,8 +56,8 @@ impl Layout {
         format!("{}/n{}", self.scratch, PLACES[0])
     }
 
-    /// The path template of a connection's own parent znode, below which the connection creates its znodes. Placeholder
-    /// 0 stands for the connection's number.
+    /// Each connection creates its znodes below a parent znode of its own. Returns the path template of that parent.
+    /// Placeholder 0 stands for the connection's number.
     pub(super) fn parent(&self) -> String {
         format!("{}/{}", self.scratch, PLACES[0])
     }
@@ -69,9 +69,9 @@ impl Layout {
     }
 }
 
-/// Builds the template of a create request. A template has two placeholders. Each request fills them with numbers, for
-/// example the number of a key and the number of that key's child. `place` (0 or 1) selects which of the two numbers
-/// goes into the znode's data.
+/// Builds the template of a create request. Each request later fills the template's two placeholders with numbers. For
+/// example, placeholder 0 gets a key's number, and placeholder 1 gets the number of its child. The znode's data starts
+/// with one of these two numbers, and `place` (0 or 1) selects which.
 pub(super) fn create(path: &str, pattern: &Pattern, place: usize, mode: CreateMode) -> Template {
     let data = pattern.with_place(place);
     Template::new(OpCode::CREATE, |out| {

@@ -42,12 +42,13 @@ const FILES_SPARE: u64 = 100;
 const BATCH_OUTSTANDING: u32 = 4096;
 const BATCH_BYTES: u32 = 32 << 20;
 
-/// These lists hold the error codes that count as success. `THERE` applies when creating znodes that may already exist,
-/// and `GONE` applies when removing znodes.
+/// Error codes that count as success. `THERE` is for creating a znode that may already exist. `GONE` is for deleting a
+/// znode that may already be gone.
 const THERE: &[ErrorCode] = &[ErrorCode::NODE_EXISTS];
 const GONE: &[ErrorCode] = &[ErrorCode::NO_NODE];
-/// Like `GONE`, but failing to remove a znode that still has children also counts as success. The ephemeral znode of a
-/// lost session remains until the session expires, and until then its parent cannot be deleted.
+/// Like `GONE`, but also tolerates the error for a znode that still has children. If a connection was lost during the
+/// run, its session's ephemeral znodes remain until the session expires. Until then, the cleanup cannot delete their
+/// parents.
 const GONE_OR_IN_USE: &[ErrorCode] = &[ErrorCode::NO_NODE, ErrorCode::NOT_EMPTY];
 
 /// How long the closing of all sessions may take.
@@ -207,8 +208,8 @@ impl<'a> Runner<'a> {
                 std::process::exit(130);
             }
         });
-        // Open the load connections before the control connection. A server that assigns connections to cores may give
-        // its best core to the first one. That core should serve a load connection, not the idle control connection.
+        // Open the load connections before the control connection, which is mostly idle. A server may assign its best
+        // core to the first connection that it accepts. That core should serve a load connection.
         all(&mut workers, u64::MAX, true, |_| Opening)?;
         let connector = tls.as_ref().map(|tls| &tls.connector);
         let control = hosts.iter().map(|host| Control::connect(host, connector)).reduce(|found, next| found.or(next));
@@ -325,8 +326,8 @@ impl<'a> Runner<'a> {
         Err(Failure::Run(format!("interrupted while creating znodes{left}")))
     }
 
-    /// Creates the keys and any children that the workload needs. Returns false, and creates nothing, if `--reuse` is
-    /// set and the keys already exist.
+    /// Creates the znodes that the workload operates on (the keys), and their children if it needs any. If `--reuse` is
+    /// set and the keys already exist, it creates nothing and returns false.
     fn make_keys(&mut self) -> Result<bool, Failure> {
         let args = self.args;
         let keys = args.key_count();
@@ -592,8 +593,8 @@ fn share(count: u32, threads: u32) -> impl Fn(&Worker, u32) -> Numbers {
     move |_, thread| Box::new((thread..count).step_by(threads as usize).map(|number| [number, 0]))
 }
 
-/// Partitions the keys among the threads, as `share` does. A thread gets one `[key, child]` pair for every child of
-/// each of its keys.
+/// Distributes the keys `0..count` among the threads, round-robin. Each key has `children` children. The thread that
+/// gets a key receives one `[key, child]` pair for each of them.
 fn share_children(count: u32, children: u32, threads: u32) -> impl Fn(&Worker, u32) -> Numbers {
     move |_, thread| {
         let keys = (thread..count).step_by(threads as usize);

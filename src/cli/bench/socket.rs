@@ -92,8 +92,8 @@ impl Secured {
     }
 }
 
-/// With TLS, reads until `out` is full or the socket is drained. The poller reports only newly arrived data, so it
-/// would not report data that is left in the socket.
+/// With TLS, `read` keeps reading until `out` is full or the socket is empty. If it stopped earlier, the remaining data
+/// could stay unread, because the poller reports only newly arrived data.
 impl Read for Socket {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         let Some(tls) = &mut self.tls else { return self.stream.read(out) };

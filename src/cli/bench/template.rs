@@ -13,9 +13,9 @@ pub(super) const DIGITS: usize = 9;
 /// The largest number that fits in a placeholder.
 pub(super) const NUMBER_MAX: u32 = 999_999_999;
 
-/// The two placeholders that a template may contain in a path or in data. When a request is built, placeholder 0 is
-/// replaced with the first number that the caller passes, and placeholder 1 with the second. The placeholders consist
-/// of control characters, so they cannot be confused with a part of a valid path.
+/// Placeholders that mark where a template's path or data needs a number. The caller passes the numbers when it builds
+/// a request. The first number replaces `PLACES[0]`, and the second replaces `PLACES[1]`. The placeholders consist of
+/// control characters, which a valid path never contains.
 pub(super) const PLACES: [&str; 2] = [PLACE_0, PLACE_1];
 const PLACE_0: &str = "\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}\u{1}";
 const PLACE_1: &str = "\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}";
@@ -24,7 +24,8 @@ const PLACE_1: &str = "\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}\u{2}";
 #[derive(Clone, Debug)]
 pub(super) struct Template {
     frame: Vec<u8>,
-    /// For each placeholder: its byte offset in `frame`, and the index into the `numbers` argument of `put`.
+    /// One pair per placeholder. The first value is the placeholder's byte offset in `frame`. The second is an index
+    /// into the `numbers` argument of `put`, and selects the number to write there.
     gaps: Vec<(usize, usize)>,
 }
 
@@ -51,8 +52,9 @@ impl Template {
         Self { frame, gaps }
     }
 
-    /// Gives each operation of a multi its own key. `each` is the number of placeholders in one operation. `put` then
-    /// fills the first `each` placeholders with `numbers[0]`, the next `each` with `numbers[1]`, and so on.
+    /// Renumbers the placeholders so that each operation of a multi gets its own key. The argument `each` is the number
+    /// of placeholders per operation. Afterwards, `put` fills the placeholders of the first operation with
+    /// `numbers[0]`, those of the second with `numbers[1]`, and so on.
     pub(super) fn renumbered(mut self, each: usize) -> Self {
         for (at, gap) in self.gaps.iter_mut().enumerate() {
             gap.1 = at / each;

@@ -35,8 +35,8 @@ const RETRY: u64 = 100_000_000;
 /// Timeout for opening a session, in nanoseconds.
 const OPEN_MAX: u64 = 20_000_000_000;
 
-/// How long the worker waits before it gives up, in nanoseconds. The limit applies to two waits: for the remaining
-/// responses after the last request, and for a connection while none is open.
+/// How long the worker waits before it gives up, in nanoseconds. After its last request, the worker waits this long for
+/// the remaining responses. If it has no open connection, it waits this long for one to open.
 const PATIENCE: u64 = 30_000_000_000;
 
 /// Maximum concurrent connection attempts per thread, so that the server's accept queue does not overflow. Churn
@@ -98,9 +98,9 @@ pub(super) trait Work {
 pub(super) enum After {
     /// Send the next request.
     Go,
-    /// Send the next request, and also let the thread's first connection send. In the watch workload, the first
-    /// connection is the writer, which waits until all watches are set. The workload returns this value when the last
-    /// watch is set.
+    /// Send the next request, and also let the thread's first connection start sending. The watch workload uses its
+    /// first connection for writes, which must not start until all watches are set. So that workload returns this value
+    /// once the last watch is set.
     First,
     /// The session and its connection are closed.
     Ended,
@@ -339,8 +339,8 @@ impl Worker {
         }
     }
 
-    /// Sends a connection's next requests. In a workload that keeps opening and closing sessions (churn), reopens the
-    /// connection if it is closed.
+    /// Sends a connection's next requests. A churn workload keeps opening and closing sessions, so for such a workload
+    /// this method also reopens a closed connection.
     fn serve<W: Work>(
         &mut self,
         at: usize,
@@ -402,8 +402,8 @@ impl Worker {
                         connection.made += 1;
                         record.made_late(now.saturating_sub(since), now);
                     }
-                    // The run is ending, so send no new requests. The exception is a churn workload, which keeps
-                    // opening and closing sessions. It must still finish the sessions that are open.
+                    // The run is ending, so send no new requests. Workloads that repeatedly open and close sessions
+                    // (`CHURNS`) are an exception, because they must still finish their open sessions.
                     None if !self.issuing && !W::CHURNS => break,
                     None => {
                         if !work.next(connection, now) {
@@ -495,8 +495,9 @@ impl Worker {
         if self.down.is_empty() { Ok(()) } else { self.open_some(plan, record, now) }
     }
 
-    /// Reads and handles the available data. Returns the time of the read, and whether the thread's first connection
-    /// may now send (`After::First`).
+    /// Reads and handles the available data. Returns the time of the read, and whether a response produced
+    /// `After::First`. In that case, the caller must let the thread's first connection send. In the watch workload,
+    /// that connection is the writer, which waits until all watches are set.
     fn receive<W: Work>(
         &mut self,
         at: usize,
@@ -551,8 +552,8 @@ impl Worker {
                 After::First => is_first_waiting = true,
                 After::Go => {}
             }
-            // A short read means that the socket has no more data. Read again only if the poller has reported an EOF or
-            // an error.
+            // After a short read the socket has no more data, so stop reading. The exception is an EOF or error that
+            // the poller has reported (`has_ended`). One more read is needed to receive it.
             if len < self.buffer.len() && !has_ended {
                 return Ok((now, is_first_waiting));
             }

@@ -154,8 +154,8 @@ impl Invocation {
         Ok(Some(()))
     }
 
-    /// Handles `--json` if it follows the command instead of preceding it. This is unambiguous, because no command has
-    /// an option with that name.
+    /// Accepts `--json` after the command too, not only before it. No command has its own `--json` option, so there is
+    /// no conflict.
     fn take_json_option(&mut self) {
         let end = self.command.iter().position(|word| word == "--").unwrap_or(self.command.len());
         if let Some(at) = self.command[..end].iter().position(|word| word == "--json") {

@@ -57,8 +57,8 @@ impl rustyline::completion::Completer for Completer {
     }
 }
 
-/// This implementation returns no hints. It exists because the editor calls it after each edit, which lets the shell
-/// record the line being typed. The screen redraws that line after it prints a watch event.
+/// Returns no hints. The editor calls this hook after each edit, so the shell uses it to record the line being typed.
+/// The shell needs that line in order to redraw it after printing a watch event.
 impl Hinter for Completer {
     type Hint = String;
 

@@ -148,8 +148,8 @@ impl Shell {
         let config = config.bracketed_paste(false).max_history_size(HISTORY_LINES_MAX)?.build();
         let mut editor: Editor<Completer, FileHistory> = Editor::with_config(config)?;
         editor.set_helper(Some(Completer::new(Arc::clone(&self.client), Arc::clone(&self.screen))));
-        // Treat Ctrl-@ as the end of input. Between two input lines the terminal is not in raw mode, and a Ctrl-D that
-        // a script sends at that moment arrives as Ctrl-@.
+        // Treat Ctrl-@ as the end of input, because Ctrl-D can arrive as Ctrl-@. This happens when a script sends
+        // Ctrl-D between two input lines, while the terminal is not in raw mode.
         editor.bind_sequence(KeyEvent::new('@', Modifiers::CTRL), Cmd::EndOfFile);
         let history_file = history_file();
         if let Some(file) = &history_file {

@@ -1,5 +1,6 @@
-//! Quota commands. The server reads limits and tracks usage in znodes below `/zookeeper/quota` (Apache's `Quotas`,
-//! `StatsTrack`, `SetQuotaCommand`, `DelQuotaCommand`, `ListQuotaCommand`).
+//! The shell's quota commands. They work on znodes below `/zookeeper/quota`, where the server reads the limits and
+//! records the usage. Sources: Apache's `Quotas`, `StatsTrack`, `SetQuotaCommand`, `DelQuotaCommand` and
+//! `ListQuotaCommand`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,9 +24,9 @@ const KINDS: [(&str, &str, bool); 4] =
 const COUNT: &str = "count";
 const BYTES: &str = "bytes";
 
-/// The contents of a quota znode: either usage counts or limits, where -1 means not set. The text form is
-/// `count=4,bytes=5=;byteHardLimit=10;countHardLimit=10`. The extra `=` after `bytes=5` makes ZooKeeper 3.4 ignore the
-/// rest of the text, which it could not parse.
+/// The contents of a quota znode, which holds either usage counts or limits. A value of -1 means "not set". The text
+/// looks like `count=4,bytes=5=;byteHardLimit=10;countHardLimit=10`. The extra `=` after `bytes=5` makes ZooKeeper 3.4
+/// ignore the hard limits, which that version cannot parse.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Track(BTreeMap<String, i64>);
 

@@ -96,16 +96,16 @@ impl Screen {
         }
     }
 
-    /// Prints a line of a command's result to standard error, as zkCli does. Does nothing with JSON output, where a
-    /// field carries the same information.
+    /// Prints a line of a command's result to standard error, because zkCli prints that line there too. Does nothing in
+    /// JSON mode, because the JSON output has a field with the same information.
     pub(super) fn remark(&self, line: impl Display) {
         if self.form == Form::Text {
             self.complain(line);
         }
     }
 
-    /// Prints a watch event, unless events are disabled. A change of the connection state is printed as a notice
-    /// instead.
+    /// Prints a watch event or a change of the connection state. A state change counts as a notice, so it is not
+    /// printed if notices are disabled. Prints nothing if events are disabled.
     pub(super) fn show_event(&self, event: &Event) {
         if !self.shows_events() {
             return;

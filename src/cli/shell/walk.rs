@@ -16,8 +16,8 @@ pub(super) fn breadth_first(client: &Client, root: &str) -> Result<Vec<String>, 
     Ok(tree)
 }
 
-/// Visits `root` and its descendants. All children of a znode are visited in order, before the traversal descends into
-/// any of them. Skips znodes that are deleted during the traversal.
+/// Visits `root` and its descendants. The traversal visits all children of a znode in sorted order, and only then
+/// descends into each child. It skips znodes that are deleted in the meantime.
 pub(super) fn depth_first(
     client: &Client,
     root: &str,

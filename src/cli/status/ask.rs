@@ -44,7 +44,8 @@ pub(super) fn all(addresses: Vec<HostPort>, tls: Option<&Connector>, timeout: Du
     let start = |address: HostPort| {
         let (sender, receiver) = mpsc::channel();
         let server = Server { address: address.clone(), tls: tls.cloned(), timeout };
-        // Never join the thread: a name lookup or a very slow response can take longer than the socket timeout.
+        // Never join this thread, because it may run past the deadline. The socket timeout does not limit a name
+        // lookup, or a response that trickles in slowly.
         let started = thread::Builder::new().spawn(move || sender.send(server.ask()).is_ok());
         (address, started.map(|_| receiver))
     };

@@ -17,8 +17,8 @@ pub(super) fn free_name(parent: &Path, name: &str) -> PathBuf {
     names.find(|path| !path.exists()).expect("there is always another number")
 }
 
-/// If the user root owns `path`, transfers `path` to the user and group that own the reference path `like`. Does
-/// nothing if the process lacks the permission to change the owner.
+/// If root owns `path`, gives `path` the same owner and group as the path `like`. Does nothing if the process is not
+/// permitted to change the owner.
 pub(super) fn give(path: &Path, like: &Path) -> io::Result<()> {
     if fs::symlink_metadata(path)?.uid() != 0 {
         return Ok(());
@@ -30,9 +30,11 @@ pub(super) fn give(path: &Path, like: &Path) -> io::Result<()> {
     }
 }
 
-/// Restricts the permissions of `folder`, so that it is no more accessible than the reference folder `like`. If any
-/// snapshot or log file in `like` is unreadable for the group, the group loses all access to `folder`. The same rule
-/// applies to the permissions for other users. Does nothing if `like` does not exist.
+/// Removes permissions from `folder`, so that it is no more accessible than the reference folder `like`. Does nothing
+/// if `like` does not exist.
+///
+/// The snapshot and log files in `like` also count. If the group cannot read one of those files, the group loses all
+/// access to `folder`. The same rule applies to the permission class "others".
 pub(super) fn restrict_like(folder: &Path, like: &Path) -> io::Result<()> {
     const GROUP_AND_OTHERS: [u32; 2] = [0o070, 0o007];
     const READ: u32 = 0o444;
@@ -87,9 +89,9 @@ impl NewFolders {
     }
 }
 
-/// Creates `folder`. If the `version-2` beside it is a symbolic link, this function creates the real folder next to
-/// that link's target. It then makes `folder` a link to the real folder. This keeps the data on the device that the
-/// operator chose.
+/// Creates `folder` on the device that the operator chose for the data. The operator may have made the neighboring
+/// `version-2` a symbolic link, for example to another disk. In that case, the real folder is created next to the
+/// target of `version-2`, and `folder` becomes a link to it.
 fn create_folder(folder: &Path) -> io::Result<()> {
     let place = folder.with_file_name(APACHE_FOLDER);
     if place.is_symlink() {
@@ -161,9 +163,9 @@ pub(super) fn put_in_place(folders: &[PathBuf], last: Zxid) -> io::Result<()> {
     }
     for (folder, place) in folders.iter().zip(&places).rev() {
         if place.exists() {
-            // First give the new folder the name `kept`, then swap it with the old folder at `place`. The old data thus
-            // ends up in `kept`. Without the rename, the swap would leave the old data in `version-2.new`, which the
-            // next export deletes.
+            // The new folder must end up at `place`, and the old data at `kept`. So rename the new folder to `kept`
+            // first, and then swap `kept` with `place`. A direct swap would leave the old data in `version-2.new`, and
+            // the next export would delete it.
             let kept = free_name(place.parent().expect("path has a parent"), &old_name);
             fs::rename(folder, &kept)?;
             exchange(&kept, place)?;

@@ -192,12 +192,14 @@ fn a_copied_volume_does_not_name_the_servers_of_the_original() {
     files.save(&two, None).unwrap();
     assert_eq!(started(&original), (1, None));
     assert_eq!(started(&copied), (0, None));
-    // If only another server's address changes in zoo.cfg, the server does not treat its data volume as a copy.
+    // Above, changing every address in zoo.cfg made the server treat its data as a copy from another ensemble. Changing
+    // only one other server's address must not have that effect.
     assert_eq!(started(&original.replace("127.0.0.1:2883", "elsewhere:2883")), (1, None));
 }
 
-/// Saves the configurations, with a crash after `operations` file operations. Then restarts and continues. Returns
-/// whether the crash happened.
+/// Saves each entry of `saves`, and simulates a crash after `operations` file operations. After the crash, it restarts
+/// and repeats the interrupted save before it continues. Returns `false` if all saves finished before the crash was
+/// due.
 fn is_cut(case: &str, home: &Home, saves: &[(Membership, Option<Membership>)], operations: u32) -> bool {
     let (_, _, mut files) = home.start();
     let (mut is_cut, mut held_before, mut newest_before) = (false, 0, 0);

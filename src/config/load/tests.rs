@@ -495,8 +495,8 @@ fn newest_membership_is_used_from_any_file() {
         let config = zoo.load().unwrap();
         (notices(&config), config.client.listen.unwrap().port, config.quorum.unwrap())
     };
-    // The server saves these files in `dataDir` if zoo.cfg is not writable. Their client port overrides the one in
-    // zoo.cfg.
+    // If zoo.cfg is not writable, a reconfiguration saves the members in `dataDir`, in files like the ones below. The
+    // client port in such a file overrides the one in zoo.cfg.
     let saved =
         [dynamic("5", "server.2=b:1:2;1.1.1.1:2999"), dynamic("1a", "server.1=a:1:2\nserver.2=b:1:2;127.0.0.1:2999")];
     let (notices, port, quorum) = load("", &saved);
@@ -515,7 +515,8 @@ fn newest_membership_is_used_from_any_file() {
     assert_eq!((quorum.ensemble.version, quorum.last_seen.unwrap().version), (0, 7));
     let (_, _, quorum) = load("version=7", &[next("server.2=b:1:2\nserver.4=d:1:2\nversion=7")]);
     assert_eq!(quorum.last_seen, None, "the proposed configuration is already active");
-    // Apache's servers write the `.next` file at the start of each epoch, and may leave it behind.
+    // Apache's servers may leave a `.next` file behind at the start of an epoch, without any reconfiguration. The
+    // version in such a file is a zxid with counter 0. The file is ignored only if zoo.cfg has no version.
     let (_, _, quorum) = load("", &[next("server.2=b:1:2\nserver.4=d:1:2\nversion=500000000")]);
     assert_eq!(quorum.last_seen, None, "the .next file does not come from a reconfiguration");
     let (_, _, quorum) = load("version=100000000", &[next("server.2=b:1:2\nserver.4=d:1:2\nversion=500000000")]);

@@ -84,13 +84,14 @@ pub(super) enum Purpose {
 pub(super) struct Store {
     /// The private keys with their certificate chains. Empty if the store was read as a trust store.
     pub(super) keys: Vec<Identity>,
-    /// The certificates to trust, as in Java's `TrustStoreUtil`: those that belong to no key, and the first certificate
-    /// in each key's chain.
+    /// The certificates to trust. These are all certificates that belong to no key, plus the first certificate of each
+    /// key's chain. Java's `TrustStoreUtil` selects the same ones.
     pub(super) trusted: Vec<CertificateDer<'static>>,
 }
 
 impl Store {
-    /// Adds a key and its certificates. `key` is decrypted PKCS#8, or `None` if the store is read as a trust store.
+    /// Adds a private key and its certificate chain. `key` must already be decrypted and in PKCS#8 format. It is `None`
+    /// if the store is read as a trust store, which needs only the certificates.
     fn add_key(&mut self, key: Option<Vec<u8>>, chain: Vec<CertificateDer<'static>>) {
         self.trusted.extend(chain.first().cloned());
         if let Some(key) = key {

@@ -1,5 +1,5 @@
-//! Reads PEM files (RFC 7468), like Apache's `PemReader`. A file holds certificates. A key store also holds the private
-//! key, which may be encrypted.
+//! Reads PEM files (RFC 7468), like Apache's `PemReader`. A PEM trust store holds certificates. A PEM key store holds
+//! certificates and a private key, which may be encrypted.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

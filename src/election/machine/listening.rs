@@ -36,13 +36,12 @@ const PATIENCE_WAITS: u32 = 10;
 pub(super) struct Listening {
     /// Whether the ensemble is known to have data.
     knows_of_data: bool,
-    /// Whether a vote has shown that another server has a history. Only a history that was written under an elected
-    /// leader counts.
+    /// Whether a received vote has shown that the ensemble already has a history, written under an elected leader.
     has_heard_history: bool,
     /// The most recent vote received from each connected voter.
     heard: BTreeMap<ServerId, Vote>,
-    /// When this server stops waiting for the remaining voters and casts its vote. The time is set once a quorum has
-    /// answered and no answer shows ensemble data.
+    /// The time at which this server casts its vote, even if some voters have not answered. It is set once the ensemble
+    /// appears to be new: a quorum has answered, and no answer shows ensemble data.
     pub(super) vote_at: Option<Instant>,
 }
 
@@ -51,11 +50,11 @@ fn shows_data(vote: &Vote, promised: Epoch) -> bool {
     vote.state != ServerState::Looking || has_history(vote, promised)
 }
 
-/// Whether this vote shows that the ensemble has a history, written under an elected leader. `promised` is this
-/// server's accepted epoch.
+/// Whether this vote shows that the ensemble has a history that was written under an elected leader. `promised` is the
+/// epoch that this server has accepted.
 ///
-/// A vote without transactions shows a history only if its epoch is later than `promised`. If the epoch is not later,
-/// the vote only shows that the first leader of a new ensemble failed before writing anything.
+/// A vote can have an epoch but no transactions. It then counts as a history only if that epoch is later than
+/// `promised`. Otherwise it only shows that the first leader of a new ensemble failed before writing anything.
 fn has_history(vote: &Vote, promised: Epoch) -> bool {
     let is_begun = vote.peer_epoch > 0 && (vote.zxid > Zxid::ZERO || vote.peer_epoch > i64::from(promised.0));
     vote.zxid != LOST && (vote.zxid.epoch() > Epoch(0) || is_begun)
@@ -87,9 +86,9 @@ impl Election {
         self.pledge = None;
     }
 
-    /// Returns whether the election must restart after a configuration change. A restart is needed if this server
-    /// cannot prove that its history is complete, and the change gave or took away its right to vote. `had_vote` tells
-    /// whether this server was a voter before the change.
+    /// Returns whether the election must restart after a configuration change. Only a server that cannot prove that its
+    /// history is complete needs a restart. Such a server restarts the election if it has just become a voter or
+    /// stopped being a voter. `had_vote` tells whether this server was a voter before the change.
     pub(super) fn vote_may_have_changed(&mut self, had_vote: bool) -> bool {
         let has_changed = self.is_unproven && self.is_voter() != had_vote;
         if has_changed {
@@ -100,8 +99,8 @@ impl Election {
         has_changed
     }
 
-    /// Whether this server, which is still listening, has learned that another server has a history that this server
-    /// lacks. The result stays true even if the other server fails afterwards.
+    /// Whether a vote has shown that another server has a history that this server lacks. Only a listening server
+    /// tracks this. The result stays true even if the other server fails afterwards.
     pub fn has_heard_history(&self) -> bool {
         self.listening.as_ref().is_some_and(|listening| listening.has_heard_history)
     }
@@ -161,13 +160,13 @@ impl Election {
             self.listening.as_mut().expect("the server is listening").vote_at = due;
             return;
         }
-        // When choosing the best candidate, also count transactions of epoch 0 as data. A standalone server wrote them,
-        // and it must win against servers that have no data.
+        // When choosing the best candidate, transactions of epoch 0 also count as data. They come from a former
+        // standalone server, and that server must win against servers that have no data.
         let has_data = |vote: &Vote| shows_data(vote, promised) || vote.zxid > Zxid::ZERO;
         let best = answers().map(|(_, vote)| *vote).filter(has_data).max_by_key(Vote::rank);
         self.listening = None;
-        // If the best reported candidate ranks above this server, record that candidate as the pledge. This server then
-        // never votes for a candidate that ranks below the pledge.
+        // From now on, this server never votes for a candidate that is worse than the best reported one. `pledge`
+        // stores that candidate. No pledge is needed if this server itself ranks at least as high.
         let own = self.initial().rank();
         self.pledge = best.filter(|best| best.rank() > own);
         self.begin_round(now);

@@ -1,8 +1,9 @@
 //! Simulates elections of 3, 5 and 7 servers with delays, losses and restarts. One seed determines each run.
 //!
-//! A run has two phases, and only the first has faults. A notification may be lost or up to half a second late. Delays
-//! reorder the messages of different peers, but each peer's messages stay in order, as with TCP. Links are cut for a
-//! while. Servers crash and restart with their durable state, and the first server may lose its data.
+//! A run has a phase with faults, followed by a phase without faults. In the first phase, notifications may be lost or
+//! up to half a second late, and links are cut for a while. Each peer's messages stay in order, as with TCP, but those
+//! of different peers may be reordered. Servers also crash and restart with their durable state, although the first
+//! server may lose its data.
 //!
 //! The simulation uses a simplified model of ZAB. A leader returns to looking if it has no quorum of followers within
 //! [`PATIENCE_MS`]. A follower returns to looking if the server that it chose is not leading by then. A leader with a
@@ -23,8 +24,8 @@ const FAULTS_MS: u64 = 20_000;
 /// it resends its vote.
 const END_MS: u64 = 150_000;
 const PATIENCE_MS: u64 = 1_500;
-/// A limit on the steps of a run, above what a correct run needs. It detects an election state machine whose timer does
-/// not advance.
+/// The maximum number of steps in a run. A correct run needs fewer. The limit stops a run in which an election timer
+/// never advances, so that simulated time stands still.
 const STEPS_MAX: u64 = 1_000_000;
 /// How often a server checks that its leader still leads.
 const STEP_MS: u64 = 20;
@@ -52,13 +53,13 @@ struct Server {
     /// `zxid` and `epoch` are the durable state: the last zxid of the server's history, and the epoch of that history.
     zxid: Zxid,
     epoch: Epoch,
-    /// `outcome` is the result of the current election, with the time when it was decided. `established` is whether the
-    /// leader is established.
+    /// `outcome` holds the result of the current election and the time of that decision. `established` becomes true
+    /// once this server and its leader have started the new epoch with a quorum.
     outcome: Option<(Outcome, u64)>,
     established: bool,
-    /// `term` is the number of elections that this server has finished. When this server joins a leader, it copies the
-    /// leader's `term` to `joined`. If the two values differ later, the leader has been elected again, and its earlier
-    /// connections are gone.
+    /// These two fields let a follower detect that its leader was elected again, which closes the leader's earlier
+    /// connections. `term` counts the elections that this server has finished. `joined` is the leader's `term` at the
+    /// time when this server joined it. After a new election, the leader's `term` no longer equals `joined`.
     term: u64,
     joined: u64,
     back_at: u64,
@@ -224,8 +225,8 @@ impl World {
         }
     }
 
-    /// Reports to a random subset of the other servers that this server is down or up. As in a real network, some of
-    /// them end up with a wrong view.
+    /// Tells some of the other servers, chosen at random, that the server at `place` is up or down. The rest are not
+    /// told, so their view may be wrong, as in a real network.
     fn hint(&mut self, place: usize, is_there: bool) {
         let (now, id) = (self.instant(), self.servers[place].id);
         for other in (0..self.servers.len()).filter(|other| *other != place) {

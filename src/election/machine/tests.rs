@@ -236,9 +236,8 @@ fn a_vote_of_an_earlier_round_is_answered_but_not_counted() {
     assert!(!election.votes().contains_key(&ServerId(3)));
 }
 
-/// A voter answers every looking server. But it adopts a sender's later round only if it knows that the sender is a
-/// voter. Two looking servers may therefore stay in different rounds. Even then, they must not answer each other
-/// forever.
+/// Two looking servers must not answer each other forever, even if they stay in different rounds. The risk exists
+/// because a voter answers every looking server, but adopts a later round only from a known voter.
 #[test]
 fn two_looking_servers_do_not_answer_each_other_forever() {
     let four = plain(4, 0);
@@ -442,8 +441,9 @@ fn looking_and_decided_votes_of_the_same_round_count_together() {
     assert_eq!(outcome(&mut election), Some((5, Following)));
 }
 
-/// ZOOKEEPER-1732, ZOOKEEPER-1805, ZOOKEEPER-1818: followers may have joined their leader in different rounds and with
-/// different zxids. A late server still counts them as one quorum, because all report the established epoch.
+/// A server that starts late must recognize an existing quorum, even if the votes of its members differ. Followers may
+/// have joined their leader in different rounds and with different zxids. They still count as one quorum, because they
+/// all report the leader's established epoch (ZOOKEEPER-1732, ZOOKEEPER-1805, ZOOKEEPER-1818).
 #[test]
 fn a_latecomer_joins_followers_of_different_rounds_1732_1805_1818() {
     let established = |state, zxid, round| Notification { peer_epoch: 7, ..says(state, 3, zxid, round) };
@@ -452,7 +452,8 @@ fn a_latecomer_joins_followers_of_different_rounds_1732_1805_1818() {
     election.handle(at(1), ServerId(2), &established(Following, 5, 6));
     assert_eq!(outcome(&mut election), Some((3, Following)));
 
-    // A follower that has not updated its vote reports its old epoch, and does not count towards the quorum.
+    // This time server 2 still reports an old epoch, because it has not updated its vote. So it does not count towards
+    // the quorum.
     let mut election = looking(1);
     election.handle(at(1), ServerId(3), &established(Leading, 9, 4));
     election.handle(at(1), ServerId(2), &says(Following, 3, 5, 6));
@@ -518,8 +519,9 @@ fn a_vote_is_resent_with_exponential_backoff() {
     assert_eq!(election.timer(), Some(at(now + 200)));
 }
 
-/// When a peer reports a leader, the server resends its vote soon. With the normal backoff, an observer that started
-/// looking long before a leader existed would wait a minute before resending. A mixed-ensemble test found this delay.
+/// A server must resend its vote soon after a peer reports that there is a leader. During a long election, the interval
+/// between resends grows to a minute. With that interval, the server would keep waiting although a leader already
+/// exists. A mixed-ensemble test found this delay in an observer.
 #[test]
 fn a_server_resends_its_vote_soon_after_a_peer_reports_a_leader() {
     let mut election = looking(1);
@@ -612,8 +614,9 @@ fn zk3829_zk2212_a_newer_configuration_is_adopted_only_while_looking_and_only_wi
     assert!(!seen(&mut election), "a server that has decided ignores configurations in votes");
 }
 
-/// Configuration versions are zxids and never decrease. If a server adopted the highest possible version, no leader
-/// could create a newer one.
+/// A server must not adopt an implausibly high configuration version from a vote. Versions are zxids, and each new
+/// configuration needs a higher one. If a server adopted the highest possible version, no leader could ever create
+/// another configuration.
 #[test]
 fn a_configuration_with_an_implausible_version_is_not_adopted_from_a_vote() {
     let version = |epoch: u32| Zxid::new(Epoch(epoch), 1).0;
@@ -629,8 +632,9 @@ fn a_configuration_with_an_implausible_version_is_not_adopted_from_a_vote() {
     assert!(takes(0, version(2 + Epoch::LEAP_MAX)), "a new server may join any ensemble");
 }
 
-/// A member that was away for a long time may follow a leader whose epoch is far beyond its own, but only if a quorum
-/// reports that epoch. The election's outcome therefore carries the epoch that the quorum reported.
+/// The outcome of an election includes the leader's epoch, as reported by a quorum. A member that was away for a long
+/// time needs this value, because the leader's epoch may be far above the member's epoch. The member accepts such a
+/// jump only if a quorum confirms the leader's epoch.
 #[test]
 fn the_leaders_epoch_is_known_if_a_quorum_reports_it() {
     let reported = |votes: &[(i64, ServerState, i64, i32)]| {
@@ -725,8 +729,9 @@ fn both_configurations_decide_while_one_is_proposed() {
     assert!(is_decided(&mut election));
 }
 
-/// Starts the election of server `my_id` in an ensemble that is growing from one member to two. Server 2 has no
-/// candidate until it receives server 1's vote. Server 1 has no quorum until it receives server 2's vote.
+/// Starts the election on server `my_id`, in an ensemble that is growing from one member to two. Each server needs the
+/// other's vote. Server 2 is not a voter yet, so it learns of a candidate only from server 1's vote. Server 1 needs
+/// server 2's vote for a quorum of the proposed configuration.
 fn growing(my_id: i64) -> Election {
     let (one, two) =
         ("server.1=h1:2888:3888\nversion=100000000", "server.1=h1:2888:3888\nserver.2=h2:2888:3888\nversion=100000002");
@@ -747,8 +752,9 @@ fn joins_the_later_round_of_a_voter_without_a_candidate() {
     assert_eq!(outcome(&mut election), Some((1, Leading)));
 }
 
-/// A proposed configuration makes an observer a voter, but the observer does not know that yet. Its vote must count
-/// anyway, because the server that proposed the configuration has no quorum without it (seed 947 of the simulator).
+/// An observer's vote must count if a proposed configuration makes the observer a voter. This holds even before the
+/// observer learns of that configuration. Otherwise, the server that proposed the configuration could not reach a
+/// quorum (seed 947 of the simulator).
 #[test]
 fn an_observer_counts_if_the_proposed_configuration_gives_it_a_vote() {
     let mut observer = started(Options::new(ServerId(2), plain(1, 1)));
@@ -768,8 +774,9 @@ fn an_observer_counts_if_the_proposed_configuration_gives_it_a_vote() {
     assert_eq!(outcome(&mut election), Some((1, Leading)));
 }
 
-/// A joining server starts without a candidate. An Apache server drops a vote that has no candidate, and so never
-/// learns the joining server's round. The joining server therefore adopts a candidate even from an earlier round.
+/// A joining server must adopt the first candidate that it hears of, even one from an earlier round. Until then, its
+/// votes name no candidate, and an Apache server drops such votes. The Apache server would therefore never learn of the
+/// joining server's later round.
 #[test]
 fn a_joining_server_adopts_the_first_candidate_even_of_an_earlier_round() {
     let mut election = growing(2);
@@ -779,8 +786,8 @@ fn a_joining_server_adopts_the_first_candidate_even_of_an_earlier_round() {
     assert_eq!(sent(&mut election), [(1, Looking, 1, 2)]);
 }
 
-/// The leader proposed the reconfiguration that adds this server, but crashed before it logged the proposal itself.
-/// This server did log the proposal, so it has the longest history.
+/// The old leader proposed a reconfiguration that adds this server. This server logged the proposal, but the leader
+/// crashed before writing it to its own log. This server therefore has the longest history.
 #[test]
 fn a_joining_server_is_a_candidate_only_if_its_history_is_longer() {
     let mut election = growing(2);
@@ -796,9 +803,9 @@ fn a_joining_server_is_a_candidate_only_if_its_history_is_longer() {
     assert_eq!(outcome(&mut election), Some((2, Leading)));
 }
 
-/// A candidate may be a voter only in the proposed configuration. Voters that do not know this configuration ignore the
-/// candidate, so it may never get a quorum. A server that supports the candidate therefore starts a new round after a
-/// timeout.
+/// A server gives up on a candidate that gets no quorum and is a voter only in the proposed configuration. Voters that
+/// have not seen that configuration ignore the candidate, so it may never win. After a timeout, the server therefore
+/// starts a new round and votes for itself.
 #[test]
 fn a_candidate_of_the_proposed_configuration_is_given_up_without_a_quorum() {
     let mut election = looking(1);
@@ -853,8 +860,12 @@ fn an_empty_server_votes_when_a_quorum_reports_no_data() {
     }
 }
 
-/// The first leader of a new ensemble steps down before any write, while the third server is down. That leader's epoch
-/// is not evidence of lost data. So server 1, which collects the other servers' votes before casting its own, may vote.
+/// A leader that wrote nothing must not make other servers suspect that they have lost data. Here server 2, the first
+/// leader of a new ensemble, steps down before any write. Server 3 is down. Server 1 has no data, so it collects the
+/// other servers' votes before it casts its own.
+///
+/// Server 1 sees the epoch of server 2 in those votes, but no transactions. It must then vote without waiting for
+/// server 3 to return.
 #[test]
 fn a_leader_that_wrote_nothing_is_not_evidence_of_lost_data() {
     let mut election = Election::new(options(1, plain(3, 0)));
@@ -934,8 +945,8 @@ fn an_empty_single_voter_elects_itself() {
     assert_eq!(outcome(&mut election), Some((1, Leading)));
 }
 
-/// The server lost its disk, including its dynamic configuration file. Its zoo.cfg was written before the server became
-/// a voter.
+/// Server 4 lost its disk, including its dynamic configuration file. It restarts from an old zoo.cfg that does not list
+/// it as a voter. It then receives a newer configuration in which it is a voter.
 #[test]
 fn a_wiped_server_that_becomes_a_voter_waits_for_all_voters() {
     let newer =

@@ -31,8 +31,9 @@ pub(super) fn is_cross_site(headers: &HeaderMap) -> bool {
 /// Checks that the client may run `snapshot` or `restore`. These commands read or replace the whole tree, and bypass
 /// the ACLs of its znodes. Returns the recorder that writes the command's audit records.
 ///
-/// Unlike Apache, this check ignores permissions granted to `world:anyone`. The default ACL of `/` grants all
-/// permissions to `world:anyone`, so Apache accepts any password until that ACL is changed.
+/// If the command's `admin.*.enabled` setting is `true`, a client with all permissions on `/` may run it. Unlike
+/// Apache, this check does not count permissions granted to `world:anyone`. By default, `/` grants all permissions to
+/// `world:anyone`, so Apache accepts any password until that ACL is changed.
 pub(super) async fn authorize(
     context: &Context,
     peer: &Peer,

@@ -24,8 +24,9 @@ pub(super) enum Refusal {
     NotAuthenticated,
     /// The request came through a proxy, so its address or certificate does not identify the user.
     Proxied,
-    /// The `Host` header is not a name of this server. An attacker's web page may have sent the request through a
-    /// user's browser (DNS rebinding), so the client's IP address is not accepted as an identity.
+    /// The request uses the `ip` authentication scheme, but its `Host` header does not name this server. An attacker's
+    /// web page may have sent the request through a user's browser (DNS rebinding). The request would then come from
+    /// the user's IP address, so the server does not trust that address.
     UnknownHost,
     NotAuthorized,
 }

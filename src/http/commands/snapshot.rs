@@ -1,7 +1,8 @@
 //! The `snapshot` command. It encodes the tree in Apache's snapshot format, and either sends the result to the client
 //! or saves it on the server.
 //!
-//! A worker thread encodes one version of the tree while the client reads it, so only a few slices are in memory.
+//! A download does not hold the whole snapshot in memory. A worker thread encodes one version of the tree in slices,
+//! and stays only a few slices ahead of the client.
 
 use std::io::{self, Write};
 use std::pin::Pin;
@@ -87,8 +88,8 @@ fn failed(context: &Context, error: &io::Error) -> Response {
 
 fn stream(backup: Backup, size: u64, permit: Permit) -> Response {
     let (sender, slices) = mpsc::channel(SLICES_MAX);
-    // The write fails only if the connection is closed. If the client stops reading, the idle timeout closes the
-    // connection, so the write cannot block forever.
+    // `backup.write` blocks while the client is not reading, but not forever: the idle timeout eventually closes the
+    // connection. A closed connection is the only reason why this call can fail.
     spawn_blocking(move || backup.write(&mut Upstream(sender)).is_ok());
     let body = Download { slices, left: size, _permit: permit };
     Response::new(Body::Stream(body.boxed_unsync())).with_header(CONTENT_TYPE, "application/octet-stream")

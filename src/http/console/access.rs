@@ -106,8 +106,8 @@ fn connection_identities(context: &Context, peer: &Peer, request: &Request) -> R
     if !options.policy.may_browse {
         return Err(Failure::forbidden("DISABLED", "The tree browser is disabled by admin.console.browse=false."));
     }
-    // `origin::check` looks up this server's host names in the latest status sample. If no sample is available, fail
-    // here with the real reason. `origin::check` could only report a misleading `UNKNOWN_HOST`.
+    // Fail early if no status sample is available, so that the user sees the real reason. `origin::check` reads this
+    // server's host names from the latest sample. Without a sample, it would report a misleading `UNKNOWN_HOST`.
     lock(&context.console.history).latest()?;
     origin::check(context, request.headers())?;
     admit(options, &context.inspector()?.client_ports(), peer, is_proxied(request.headers()))
@@ -131,7 +131,8 @@ pub(super) fn admit(
         return Err(Failure::forbidden("CLIENT_PORT_UNREACHABLE", message));
     }
     let tls = options.client_tls.as_ref().filter(|_| peer.is_secure && ports.iter().any(|port| port.accepts_tls));
-    // The admin port has its own trust store. A certificate grants an identity only if the client port also trusts it.
+    // The client's certificate grants an identity only if the client port would trust it too. So far, only the admin
+    // port has checked the certificate, and that port has its own trust store.
     let subject = peer.certificate_subject.as_ref();
     let subject = subject.filter(|_| !is_proxy && tls.is_some_and(|tls| tls.trusts(&peer.certificates)));
     if !ports.iter().any(|port| port.accepts_plaintext) {

@@ -30,8 +30,9 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(20);
 const PAUSE_FACTOR: u32 = 10;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The four-letter command to query when only the tree is needed. Every status query returns the current tree. A query
-/// for `gtmk` is cheap, because it needs no status from the shards.
+/// The four-letter command that the console runs when it needs only the tree. Any command would work, because the
+/// status collected for a command always includes the current tree. `gtmk` is cheap, because it needs no status from
+/// the shards.
 pub(super) const TREE_ONLY: Word = Word::Gtmk;
 
 /// One row of the session list. It shows a session with its connection, a session without a connection to this server,
@@ -113,7 +114,8 @@ async fn survey(
     let turn = context.console.surveys.clone().lock_owned().await;
     let inspector = context.inspector()?;
     let (reply, answer) = tokio::sync::oneshot::channel();
-    // Hold the survey lock in a separate task, so that a client cannot release it early by disconnecting.
+    // Run the survey in a separate task, which owns the lock. If the HTTP client disconnects, this function is
+    // canceled, but the task keeps the lock. So a client cannot start the next survey early by disconnecting.
     tokio::spawn(async move {
         let begun = clock::now();
         let run = async {

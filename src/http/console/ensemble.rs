@@ -131,7 +131,8 @@ impl Evidence<'_> {
             state.report.role = Role::Syncing;
         }
         if matches!(state.report.role, Role::Follower | Role::Observer) {
-            // `committed` was read before the member's zxid, so writes between the two reads cannot inflate the lag.
+            // The lag is `committed` minus the member's zxid. `committed` was read first, so a write between the two
+            // reads cannot make the lag look larger.
             let zxid = state.report.zxid.filter(|zxid| zxid.epoch() >= committed.epoch() && committed != Zxid::ZERO);
             let behind = zxid.map(|zxid| u64::try_from(committed.0.saturating_sub(zxid.0)).unwrap_or(0));
             state.lag = state.lag.or(behind);

@@ -68,8 +68,8 @@ impl Range {
 /// Each point takes at most 2 KiB.
 #[derive(Default)]
 struct Track {
-    /// The sample from which the next point is measured. Each point describes the interval between two samples, and
-    /// this sample is the end of the newest interval.
+    /// The sample at which the interval of the next point starts. Each point describes the interval between two
+    /// samples.
     baseline: Option<Arc<Sample>>,
     points: VecDeque<(Instant, Box<str>)>,
 }

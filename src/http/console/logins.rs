@@ -10,8 +10,8 @@ use crate::rt::process;
 use crate::time::Instant;
 use crate::wire::acl::Id;
 
-/// Maximum number of logins. When the limit is reached, a new login ends an old one: the least recently used login of
-/// the address that has the most logins.
+/// Maximum number of logins. At the limit, each new login ends an old one. The console finds the address with the most
+/// logins, and ends that address's least recently used login.
 pub(super) const LOGINS_MAX: usize = 256;
 
 /// A login ends when it is not used for this long, and at the latest after [`AGE_MAX`].
@@ -40,8 +40,8 @@ struct Login {
 /// The active logins, and the state of the rate limit on login attempts.
 pub(super) struct Logins {
     open: Vec<Login>,
-    /// For each rate limit bucket, the time at which it has fully recovered. From then on, its addresses may again make
-    /// `ATTEMPT_BURST` login attempts in a row.
+    /// For each rate limit bucket, the time at which its earlier login attempts no longer count against the limit. From
+    /// then on, the bucket's addresses may again make `ATTEMPT_BURST` attempts in a row.
     recovered: [Instant; BUCKETS],
     /// A random salt for hashing client addresses. It keeps an attacker from picking an address that shares a victim's
     /// bucket.

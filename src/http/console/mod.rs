@@ -1,7 +1,8 @@
 //! The web console: one self-contained page at `/`, and its JSON API below `/console/api/`.
 //!
-//! The status views need no login, because the admin commands show the same information. The tree browser shows znodes,
-//! which ACLs protect. Its user is therefore treated as a ZooKeeper client that connects from the user's IP address.
+//! The status views need no login, because the admin commands show the same information. The tree browser is different:
+//! it shows znodes, and ACLs protect those. So the console treats the user like a ZooKeeper client that connects from
+//! the user's IP address.
 //!
 //! | file | purpose |
 //! |---|---|

@@ -37,8 +37,8 @@ pub struct Policy {
     /// Additional host names, in lower case, that a browser may use to reach the tree browser. A leading `*` matches
     /// any prefix, as in `*.example.com`.
     pub hosts: Vec<String>,
-    /// The addresses at which the console asks the listed members for their status. An entry overrides the address that
-    /// the console would choose by default.
+    /// The addresses at which the console queries the status of other members. For a member without an entry, the
+    /// console uses a default address.
     pub members: BTreeMap<ServerId, Endpoint>,
 }
 

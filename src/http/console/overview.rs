@@ -1,5 +1,5 @@
-//! Builds two responses for the web console. The console's web page polls the overview. The consoles of other members
-//! poll this server's report.
+//! Builds two responses for the web console: the overview and this server's report. The web page in the browser polls
+//! the overview. The other members poll the report for their own consoles.
 
 use std::time::Duration;
 

@@ -31,8 +31,10 @@ impl Paging {
         }
     }
 
-    /// The requested page of `rows`. The caller must have applied the filter. An offset beyond the last row selects the
-    /// last page. The function takes linear time, because it sorts only the rows of the selected page.
+    /// Returns the requested page of `rows`, which the caller must already have filtered. If the offset is beyond the
+    /// last row, returns the last page.
+    ///
+    /// The function takes linear time: it finds the page's rows by partitioning, and then sorts only those rows.
     pub(super) fn page<T>(
         &self,
         mut rows: Vec<T>,

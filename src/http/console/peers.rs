@@ -40,8 +40,9 @@ pub(super) struct OwnPorts {
 pub(super) struct Target {
     pub(super) admin: Option<HostPort>,
     pub(super) client: Option<HostPort>,
-    /// The member's election port, which is tested only if the other ports give no report. `None` if this server
-    /// already has an election connection to the member.
+    /// The member's election port. If the other ports give no report, the console connects to this one to see whether
+    /// the member is running. It is `None` if this server already has an election connection to the member, which makes
+    /// that test unnecessary.
     pub(super) election: Option<HostPort>,
 }
 

@@ -96,7 +96,8 @@ pub(super) struct Learner {
     pub(super) lag: Option<u64>,
 }
 
-/// The status that a member reports about itself. A report parsed from `srvr` has only the fields up to `znodes`.
+/// The status that a member reports about itself. A report that is parsed from `srvr` output fills only `role`,
+/// `version`, `zxid`, `connections` and `znodes`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Report {
     pub(super) role: Role,
@@ -188,8 +189,8 @@ pub(super) fn parse_hex(text: &str) -> Option<i64> {
     u64::from_str_radix(text.strip_prefix("0x")?, 16).ok().map(u64::cast_signed)
 }
 
-/// Extracts the product and its version from the version line of `srvr`. The leading number does not identify the
-/// product, because zoo-server's line also starts with a ZooKeeper version.
+/// Extracts the product name and version from the version line that `srvr` prints. Both Apache and zoo-server start
+/// that line with a ZooKeeper version number. So zoo-server is recognized by the text `-zoo-server-` after that number.
 fn product(line: &str) -> String {
     let full = line.split_once(',').map_or(line, |(full, _)| full);
     short(&match full.split_once("-zoo-server-") {

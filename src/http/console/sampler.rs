@@ -22,7 +22,8 @@ use crate::server::inspector::Unavailable;
 /// The time between two samples while no page is open.
 const IDLE_PERIOD: Duration = Duration::from_secs(5);
 
-/// The shortest time between two samples. A page that polls once per second gets a new sample each time.
+/// The shortest time between two samples. It is just under a second, so that a page that polls once per second always
+/// gets a new sample.
 const PERIOD_MIN: Duration = Duration::from_millis(800);
 
 /// How long the server may take to report before it counts as unresponsive.

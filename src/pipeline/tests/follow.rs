@@ -53,9 +53,9 @@ struct Counts {
     only_forwarded: usize,
 }
 
-/// Sends each request to two servers. The server of the test harness (`bench`) processes it as a request of its own
-/// client. `leader` processes it as a request that a learner forwarded. Each of the two servers has a follower that
-/// applies its records.
+/// Two servers that receive the same requests in different ways. `bench` treats each request as coming from its own
+/// client. `leader` treats it as forwarded by a learner. Each server has a follower (`of_bench`, `of_leader`) that
+/// applies the server's log records.
 struct Servers {
     bench: Bench,
     leader: Pipeline,
@@ -185,8 +185,8 @@ fn assert_bound_is_tight(op: OpCode, record: &[u8], bound: usize) {
         Ok(Txn::Multi(subs)) => subs.len(),
         Ok(_) => 1,
     };
-    // `bound` may exceed the record's length. It may include space for things that this record does not contain: a
-    // sequence number, a TTL, identities or a duplicate ACL entry.
+    // `bound` may exceed the record's length, because it reserves space for optional parts that this record may lack.
+    // Those parts are a sequence number, a TTL, identities and duplicate ACL entries.
     let slack = bound - record.len();
     assert!(ops == 0 || slack <= 4 + 80 * ops, "{op}: the bound is {slack} bytes too large");
 }

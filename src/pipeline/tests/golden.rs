@@ -1,9 +1,11 @@
 //! Compares log records and responses byte for byte with Apache's, for the same requests and times.
 //!
 //! `apache_log.txt` was recorded from Debian's ZooKeeper 3.8.0 by a script that sent every kind of request. Each entry
-//! has three parts: the request (opcode and body), the log record's payload, and the response without its length. The
-//! payload is also the data of a PROPOSAL. In place of an opcode, an entry may have the word `session` (a new session)
-//! or `container` (an action of the container manager).
+//! has three parts: the request (opcode and body), the log record's payload, and the response without its length
+//! prefix. A PROPOSAL carries the same payload as the log record.
+//!
+//! Some entries have a word in place of the opcode. `session` marks a new session, and `container` marks an action of
+//! Apache's container manager.
 
 use super::*;
 use crate::wire::multi::create2s_of;

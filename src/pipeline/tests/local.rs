@@ -129,8 +129,9 @@ fn ephemeral_on_local_session() {
     let Txn::Multi(subs) = outcome.record().txn else { panic!("a multi") };
     assert_eq!(subs[1].txn, Txn::Error { err });
 
-    // A learner's local session is unknown to the leader, which treats it as expired. The learner therefore chooses the
-    // error for its client.
+    // On a learner, the client must get the same error. The leader does not know the learner's local sessions, so it
+    // would answer "session expired". The learner therefore chooses the error itself, although it still forwards the
+    // request.
     let mut learner = local(ensemble, false);
     let (to, reply) = route(&mut learner, OpCode::CREATE, &body);
     assert_eq!(to, Route::Forward { upgrade_ms: None, refused: Some(err) });

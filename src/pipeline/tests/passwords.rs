@@ -57,7 +57,8 @@ fn a_standalone_server_protects_new_sessions_and_keeps_older_ones() {
     assert!(!reopens(&mut bench, session, &apaches(session)));
     assert!(reopens(&mut bench, session, &password));
     assert!(reopens(&mut bench, older, &apaches(older)), "an upgrade ends no session");
-    // Only the first session's record carries the key. Replaying the log is enough to restore the key.
+    // The key for session passwords is logged only once, in the record that creates the first session. A server that
+    // replays this record gets the key back.
     let (next, later) = create(&mut bench);
     assert_eq!((next.session.0, later.len() < record.len()), (session.0 + 1, true));
     let mut replayed = Bench::new();

@@ -367,8 +367,9 @@ fn a_request_whose_long_watch_is_refused_fails() {
     let add = bench.send(OpCode::ADD_WATCH, |out| PathKindRequest { path: long(19).into(), kind: 1 }.encode(out));
     assert_eq!(add.err(), ErrorCode::BAD_ARGUMENTS);
 
-    // After a reconnect, the server does not restore a one-shot watch whose path is too long. It fires the watch at
-    // once. The client then repeats its read and receives the error for that path.
+    // The total size of a client's long watch paths is limited. After a reconnect, the server does not restore a
+    // one-shot watch that would exceed this limit, but fires it at once. The client then repeats its read to set the
+    // watch again, and that read fails with `BAD_ARGUMENTS`.
     let seen = bench.pipeline.zxid();
     let request = |persistent: Vec<Cow<'static, str>>| SetWatchesRequest {
         relative_zxid: seen,

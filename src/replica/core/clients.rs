@@ -41,7 +41,8 @@ pub(crate) fn reply_reopened(core: &mut Core, connection: ConnectionId, session:
             if let Some(previous) = previous_owner.and_then(local_connection) {
                 core.turn_away(previous);
             }
-            // Return the current password. A change of the session key may have replaced the one that the client sent.
+            // Send the session's current password. It may differ from the one that the client sent, because the key for
+            // session passwords may have changed.
             let password = core.pipeline().password_of(session);
             core.reply(connection, ReplyKind::Opened { session, timeout_ms, password });
         }
@@ -72,9 +73,12 @@ pub(crate) fn tell_moved(core: &mut Core, connection: ConnectionId) {
     core.tell_shard(connection.shard, ToShard::Left(connection));
 }
 
-/// Closes the connection of an ended session, after its queued responses are sent. There are two exceptions. If the
-/// client is connected to another server, that server closes the connection when it applies the transaction. If the
-/// caller passes the connection as `answered`, this function leaves it open, because its final response will close it.
+/// Closes the connection of an ended session, after its queued responses are sent.
+///
+/// This function handles only connections to this server. If the client is connected to another server, that server
+/// closes the connection when it applies the transaction.
+///
+/// This function also skips the connection `answered`. That connection gets a final response, which closes it.
 pub(crate) fn close_ended(core: &mut Core, owner: Option<Owner>, answered: Option<ConnectionId>) {
     let Some(owner) = owner else { return };
     core.meter_mut().count_ended_session();
@@ -93,8 +97,9 @@ pub(crate) fn expire_local_sessions(core: &mut Core) {
     }
 }
 
-/// Call this when the key for session passwords is withdrawn. Closes the local connections whose clients received a
-/// password derived from that key, so that they reconnect and get a new password.
+/// Closes the local connections whose session passwords were derived from the session key. Call this when the leader
+/// withdraws that key, which means that the ensemble stops using it. The clients then reconnect and receive an
+/// Apache-style password, which every server accepts.
 pub(crate) fn close_users_of_key(core: &mut Core) {
     for connection in core.pipeline().owners_by_key().into_iter().filter_map(local_connection) {
         core.reply(connection, ReplyKind::Close);

@@ -3,14 +3,14 @@
 /// Log space reserved for creating and closing sessions, so that clients can still connect and read on a full disk.
 pub(crate) const SESSION_RESERVE_BYTES: u64 = 4 << 20;
 
-/// The log must guarantee space for the longest allowed record plus this many bytes, regardless of the segment size.
-/// The extra bytes cover the session reserve, which ordinary writes may not use. Without them, the longest record might
-/// never fit, and would block all later records.
+/// The space that the log must guarantee in addition to the longest allowed record, regardless of the segment size.
+/// These extra bytes cover the space that is reserved for sessions, which ordinary writes may not use. Without the
+/// extra bytes, the longest record might never fit, and would block all later records.
 pub const LOG_ROOM_BESIDES_BYTES: u64 = SESSION_RESERVE_BYTES;
 
-/// Tracks how much space the log has guaranteed (`admit_through`) and how much of that space is used (`given`). Both
-/// are running totals in bytes. Each batch adds its *cost* to `given`. The cost is an upper bound for the log space
-/// that the batch needs.
+/// Tracks how much of the log's guaranteed space is still free, as the difference of two running totals in bytes.
+/// `admit_through` is the space that the log has guaranteed so far. `given` is the sum of the *costs* of all batches
+/// submitted so far. A batch's cost is an upper bound for the log space that it needs.
 #[derive(Debug, Default)]
 pub(crate) struct LogRoom {
     admit_through: u64,
@@ -62,8 +62,8 @@ impl LogRoom {
         }
     }
 
-    /// Marks the log as exhausted, which means that writes are refused. This happens when the disk is full and the
-    /// current or the next write does not fit in the log.
+    /// Marks the log as exhausted, so that writes are refused. Call this when the disk is full and the preallocated log
+    /// space is too small for another write.
     pub(crate) fn mark_exhausted(&mut self) {
         if !std::mem::replace(&mut self.is_exhausted, true) {
             tracing::error!(

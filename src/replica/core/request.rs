@@ -3,8 +3,8 @@
 use crate::pipeline::Request;
 use crate::replica::message::{Connect, ConnectionId, Write};
 
-/// A handshake or a write from a shard. It must be processed in order with the other requests of its connection, so it
-/// may have to wait in a queue while the log has no space.
+/// A handshake or a write from a shard. Either one may have to wait in a queue until the log has space. The requests of
+/// one connection must still be processed in order.
 pub(crate) enum ClientRequest {
     Connect(Connect),
     Write(Write),

@@ -2,13 +2,15 @@
 //! each limit, the actual threshold is a random value between half the limit and the full limit. This keeps members
 //! from all writing a snapshot at once (Apache's `SyncRequestProcessor.shouldSnapshot`).
 //!
-//! Apache's default limit of 4 GiB of log between snapshots is too high for a small tree: with 1 MB writes, startup
-//! would replay gigabytes of log. So the limit also depends on the size of the last snapshot ([`LOG_PER_SNAPSHOT`]).
+//! The limit on log bytes also depends on the size of the last snapshot ([`LOG_PER_SNAPSHOT`]). Apache's default limit
+//! of 4 GiB is too high for a small tree. With that limit and clients that keep writing 1 MB values, startup would
+//! replay gigabytes of log to rebuild the small tree.
 
 /// The limit for log growth between two snapshots, as a multiple of the last snapshot's size.
 const LOG_PER_SNAPSHOT: u64 = 2;
-/// `LOG_PER_SNAPSHOT` never lowers the limit for log growth below this many bytes, even if the last snapshot was small.
-/// A snapshot is triggered at a random point between half the limit and the full limit.
+/// `LOG_PER_SNAPSHOT` never lowers the limit for log growth below this many bytes. Otherwise the server would write
+/// snapshots of a small tree very often. A snapshot is triggered at a random point between half the limit and the full
+/// limit.
 const LOG_BYTES_MIN: u64 = 256 << 20;
 
 /// Decides when a snapshot is due, based on the number of transactions and bytes logged since the last snapshot.
@@ -21,16 +23,16 @@ pub(super) struct SnapshotTrigger {
     txns: u64,
     bytes: u64,
     txns_at: u64,
-    /// A random number that selects the byte threshold within its range. The threshold itself is not stored, because
-    /// the range changes with `snapshot_len`.
+    /// The random number from which `bytes_at` computes the byte threshold. The threshold is computed each time, not
+    /// stored, because it also depends on `snapshot_len`, which can change.
     bytes_draw: u64,
     random: u64,
 }
 
 impl SnapshotTrigger {
-    /// Creates a trigger that fires when the number or the total size of the logged transactions exceeds a threshold.
-    /// The two thresholds are chosen at random, between 50% and 100% of `txns_max` and of `bytes_max`. The size
-    /// threshold can be lower if the last snapshot was small. A `bytes_max` of 0 disables the size threshold.
+    /// Creates a trigger that fires when too many transactions or too many bytes have been logged. The transaction
+    /// threshold is chosen at random, between 50% and 100% of `txns_max`. The byte threshold is chosen in the same way
+    /// from `bytes_max`, but can be lower after a small snapshot. A `bytes_max` of 0 disables the byte threshold.
     pub(super) fn new(txns_max: u64, bytes_max: u64, seed: u64) -> Self {
         let mut trigger = Self {
             txns_max,

@@ -47,7 +47,7 @@ impl Snapshots {
         self.waiting = Some((version, sessions));
     }
 
-    /// If the log is durable up to the zxid of the snapshot in `waiting`, removes and returns that snapshot.
+    /// Removes and returns the snapshot in `waiting`, once the log is durable up to that snapshot's zxid.
     pub(super) fn take_covered(&mut self, durable: Zxid) -> Option<(Version, SessionList)> {
         self.waiting.take_if(|(version, _)| version.zxid() <= durable)
     }
@@ -61,11 +61,12 @@ impl Snapshots {
         self.trigger.written(len);
     }
 
-    /// Abandons a snapshot whose writing has not started, and makes the next snapshot due at once. An unstarted
-    /// snapshot is already marked as running, so it would block all later ones if it were kept.
+    /// Abandons a snapshot that was requested but is not being written yet, and makes the next snapshot due at once.
+    /// Such an unstarted snapshot already counts as running. If it were kept, it would block all later snapshots.
     ///
-    /// An unstarted snapshot waits either for its batch to commit or for the log to become durable. In the first case,
-    /// the caller sets `is_uncommitted`. In the second case, the snapshot is stored in `waiting`.
+    /// Pass `is_uncommitted = true` if a snapshot still waits for its batch to commit, because this struct cannot see
+    /// the batches. After the commit, the snapshot stays in `waiting` until the log is durable. This function checks
+    /// `waiting` itself.
     pub(super) fn abandon_unstarted(&mut self, is_uncommitted: bool) {
         if self.waiting.take().is_some() || is_uncommitted {
             self.is_running = false;

@@ -21,7 +21,8 @@ use crate::storage::log::Batch;
 use crate::time::Instant;
 use crate::tree::Version;
 
-/// The log counts as full if a record of this length does not fit without using the space reserved for sessions.
+/// The record length that is used to test whether the log is full. The log is full when such a record no longer fits.
+/// The space that is reserved for sessions does not count as free in this test.
 const SMALL_RECORD_LEN: usize = 4096;
 
 /// The state that every server has, and the queue of actions for the caller.
@@ -42,8 +43,8 @@ pub(crate) struct Core {
     actions: VecDeque<Action>,
 }
 
-/// The options that the server's current role supplies when a batch is launched. To launch the open batch means to
-/// close it and start writing it.
+/// Options for launching the open batch, that is, for closing it and starting to write it. The server's current role
+/// supplies them.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Launch {
     /// Whether the server creates or forwards writes. The server takes snapshots only if this is true.
@@ -167,8 +168,9 @@ impl Core {
         self.room.fits(self.open.cost_with(record_len) + reserve)
     }
 
-    /// Starts refusing writes if the disk is full and the log's remaining space is used up. That is the case if records
-    /// already wait for space (`has_backlog`), or if even a small write would not fit.
+    /// Starts refusing writes once a full disk leaves the log no space for them. Even on a full disk, the log can still
+    /// fill the space that it has already allocated. That space counts as used up when even a small write would not
+    /// fit. It also counts as used up when records are already waiting for space (`has_backlog`).
     pub(crate) fn refuse_writes_if_full(&mut self, has_backlog: bool) {
         if self.room.is_disk_full() && (has_backlog || !self.has_room_for(SMALL_RECORD_LEN, SESSION_RESERVE_BYTES)) {
             self.room.mark_exhausted();
@@ -191,10 +193,12 @@ impl Core {
         self.open.reply(connection, kind);
     }
 
-    /// Prepares the open batch for a connection's next write. `after_read` says whether the client has queued reads
-    /// between its previous write and this one. Those reads must see the tree as it is between the two writes. So if
-    /// the batch's current segment holds the previous write, this function ends the segment and gives it its own tree
-    /// version.
+    /// Prepares the open batch for a connection's next write. `after_read` is true if the client sent reads between its
+    /// previous write and this one.
+    ///
+    /// Those reads must see the previous write, but not this one. Reads see the tree only as it is at the end of a
+    /// segment, so the two writes need different segments. If the current segment holds the previous write, this
+    /// function ends that segment with a tree version of its own.
     pub(crate) fn begin_write(&mut self, connection: ConnectionId, after_read: bool) {
         if after_read && self.open.segment_has_write_of(connection) {
             let version = self.cut_segment_version();
@@ -203,7 +207,8 @@ impl Core {
         self.open.note_write_of(connection);
     }
 
-    /// The tree version at the end of the open segment. A segment without transactions reuses the previous version.
+    /// Returns the tree version with which to end the batch's open segment. If the segment has transactions, this
+    /// creates a new version. Otherwise the tree has not changed, so the previous version is reused.
     fn cut_segment_version(&mut self) -> Version {
         if self.open.segment_has_transactions() {
             return self.pipeline.create_version();
@@ -223,9 +228,11 @@ impl Core {
         if let Some(log) = log {
             self.append(log, batch.records);
         }
-        // Even a batch without log records can trigger a snapshot. A learner's batches never hold log records, and
-        // without snapshots its log would grow forever. Only the newest version can become a snapshot, because a
-        // snapshot is saved with the current session list.
+        // Check whether a snapshot is due, even if the batch has no log records. A learner's batches never have any,
+        // and without snapshots the learner's log would grow forever.
+        //
+        // Take the snapshot only if the batch has the newest tree version. The snapshot includes the current session
+        // list, so its tree must be current too.
         let is_snapshot = launch.takes_writes && newest == self.pipeline.view().zxid() && self.snapshots.claim_if_due();
         let sessions = is_snapshot.then(|| self.pipeline.sessions().iter().collect());
         self.queue.push(self.now.instant, batch, launch.awaits_configuration, sessions);
@@ -263,9 +270,11 @@ impl Core {
         self.log_durable = through;
     }
 
-    /// Marks the batches up to `through` as committed. A committed batch is durable on a standalone server's own disk,
-    /// or on a quorum of an ensemble. Calls `each` for every newly committed batch. The arguments include the creation
-    /// times of the batch's records, and the time when the batch was handed to the log.
+    /// Marks the batches up to `through` as committed. On a standalone server, this means that they are durable on its
+    /// own disk. In an ensemble, they are durable on a quorum.
+    ///
+    /// Calls `each` for every newly committed batch. The arguments say when the batch's records were created and when
+    /// the batch was handed to the log.
     pub(crate) fn commit(&mut self, through: Zxid, mut each: impl FnMut(&mut Meter, &Moments, Instant)) {
         self.queue.commit(through, |made, launched| each(&mut self.meter, made, launched));
     }
@@ -277,8 +286,8 @@ impl Core {
         }
     }
 
-    /// Releases the committed batches that are held back because they contain the response to a reconfiguration. These
-    /// batches can then be published. Returns whether any batch was held back.
+    /// Releases the committed batches that contain the response to a reconfiguration, so that they can be published.
+    /// Such batches are held back until the new configuration is saved. Returns whether any batch was released.
     pub(crate) fn release_configuration(&mut self) -> bool {
         self.queue.release_configuration()
     }
@@ -297,9 +306,10 @@ impl Core {
         self.start_snapshot_if_logged();
     }
 
-    /// Finds the sessions that end in `segments`, and closes their connections without sending the pending responses.
-    /// It is called when the lease has expired, which means that this server has not heard from its leader or quorum
-    /// for too long. The rest of the ensemble may have closed those sessions long ago, so the responses could be stale.
+    /// Closes the connection of each session that ends in `segments`, without sending its pending responses.
+    ///
+    /// Call this when the lease has expired: this server has not heard from its leader or quorum for too long. The rest
+    /// of the ensemble may have closed these sessions long ago, so the responses could be stale.
     fn turn_away_ended(&mut self, segments: &[Segment]) {
         for reply in segments.iter().flat_map(|segment| &segment.replies).flatten() {
             if matches!(reply.kind, ReplyKind::Close | ReplyKind::Last(_)) {

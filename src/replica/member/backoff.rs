@@ -9,8 +9,8 @@ use super::options::MemberOptions;
 const EPOCH_PATIENCE_TICKS: u64 = 2;
 
 /// After this many consecutive failures to join a leader, the server waits for `DIAL_PAUSE` before it connects again.
-/// Each further failure doubles the pause, at most `DIAL_DOUBLINGS_MAX` times. The pause never exceeds an eighth of
-/// `initLimit`.
+/// Each further failure doubles the pause. The doubling stops after `DIAL_DOUBLINGS_MAX` steps. The pause never exceeds
+/// an eighth of `initLimit`.
 const FAILED_JOINS_FREE: u32 = 3;
 const DIAL_PAUSE: Duration = Duration::from_millis(16);
 const DIAL_DOUBLINGS_MAX: u32 = 6;
@@ -45,9 +45,10 @@ impl Backoff {
     /// Returns the backoff before connecting to a leader. The first retries are immediate, because the leader may still
     /// be starting.
     ///
-    /// Later retries need a backoff, because a leader may disconnect a learner again and again. For example, an Apache
-    /// leader does so for its whole term if the learner has accepted a later epoch than the leader's. Without backoff,
-    /// the learner would retry a hundred times per second, flooding the leader and the log output.
+    /// Later retries need a backoff, because a leader may disconnect a learner again and again. For example, the
+    /// learner may have accepted a later epoch than the leader's. An Apache leader then disconnects it on every
+    /// attempt, until that leader's term ends. Without backoff, the learner would retry a hundred times per second,
+    /// flooding the leader and the log output.
     pub(super) fn pause_before_dial(&self, options: &MemberOptions) -> Option<Duration> {
         let doublings = self.failed_joins.checked_sub(FAILED_JOINS_FREE)?.min(DIAL_DOUBLINGS_MAX);
         Some((DIAL_PAUSE * 2_u32.pow(doublings)).min(options.ticks(options.init_limit) / 8))

@@ -15,10 +15,11 @@ pub(crate) struct Disk {
     epochs: Epochs,
     /// The pending operations in request order. Each is stored with the `role_number` at the time of its request.
     pending: VecDeque<(Work, u64)>,
-    /// Increases whenever an election ends. It keeps a new role from receiving the results of operations that an
-    /// earlier role requested.
+    /// Identifies the member's current role, and increases whenever an election ends. A disk operation may complete
+    /// after the role that requested it has ended. This number keeps the new role from mistaking that result for its
+    /// own.
     role_number: u64,
-    /// The zxid after which the log core was asked to keep all records, because learners still need them.
+    /// Learners still need the log records that follow this zxid. The log core has been asked to keep those records.
     log_kept: Option<Zxid>,
 }
 
@@ -32,8 +33,8 @@ enum Work {
 /// Whether a completed disk operation was requested in the member's latest role or in an earlier one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Requester {
-    /// No election has ended since the operation was requested. So if the member is now a leader or a follower, it
-    /// requested the operation in that same role.
+    /// No election has ended since the member requested the operation. So if the member is now a leader or a follower,
+    /// the result belongs to its current role.
     LatestRole,
     EarlierRole,
 }

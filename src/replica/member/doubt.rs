@@ -1,10 +1,12 @@
-//! Handles a member that may have lost acknowledged writes. Such a loss is suspected if the member has no data, or had
-//! no data when it last joined the ensemble.
+//! Handles a member that may have lost acknowledged writes. A member is suspected of such a loss if it has no data. It
+//! remains suspect after it joins the ensemble, until it has fully caught up with the leader.
 //!
-//! A member without data may be new, or may have lost its disk. It collects the other servers' votes before it votes
-//! itself ([`Election::listen`](crate::election::Election::listen)). If the ensemble has data, the member saves a mark
-//! that its history is *in doubt*, and then joins. While it has the mark, its acknowledgements count, but its vote
-//! counts neither in an election nor towards establishing an epoch.
+//! A member without data may be new, or may have lost its disk. To find out, it collects the other servers' votes
+//! before it votes itself ([`Election::listen`](crate::election::Election::listen)). If the ensemble has data, the
+//! member saves a mark that its history is *in doubt*, and then joins.
+//!
+//! While the mark is set, the member's acknowledgments of proposals count as usual. But the member does not count
+//! towards the quorum that elects a leader or establishes an epoch.
 //!
 //! The member removes the mark when everything that the leader sent before UPTODATE is durable. The member then has
 //! every write that it may have acknowledged before the disk loss. These writes include the uncommitted proposals of
@@ -34,8 +36,8 @@ fn has_past(vote: &Vote) -> bool {
     vote.peer_epoch > 0 || vote.zxid > Zxid::ZERO
 }
 
-/// Updates the in-doubt mark on disk before this member starts to lead or follow. If this member was elected leader, it
-/// removes the mark. If it has no data but the elected leader does, it saves the mark.
+/// Updates the in-doubt mark on disk before this member starts to lead or follow. A member that was elected leader
+/// removes its mark. A member without data saves the mark if the elected leader has data.
 pub(super) fn update_mark_after_election(cx: &mut Context<'_>, outcome: &Outcome) {
     let (is_leader, is_marked) = (outcome.leader == cx.options.my_id, cx.disk.epochs().in_doubt);
     if is_leader && is_marked {

@@ -157,8 +157,8 @@ fn handle_installed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
 /// member reloads its old state from disk.
 fn handle_install_failed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
     if cx.disk.complete_install(zxid) == Requester::LatestRole && role.has_leader() {
-        // Sit out the next election. Otherwise each new leader would win with this server's vote, and then time out
-        // because this server cannot synchronize (seed 757670 of the simulator).
+        // Sit out the next election, because this server cannot synchronize with any leader. Otherwise each new leader
+        // would win with this server's vote, and then time out waiting for it (seed 757670 of the simulator).
         cx.abstain();
         transitions::step_down(role, cx, StepDown::because("no disk space for the leader's snapshot"));
     }

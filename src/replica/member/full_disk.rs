@@ -21,12 +21,13 @@ const PATIENCE_TICKS: u32 = 2;
 const PATIENCE_FACTOR: u32 = 4;
 const PATIENCE_TICKS_MAX: u32 = 512;
 
-/// The length, in ticks, of a member's first abstention (a period in which it sits out elections). The abstention lets
-/// the other members finish the election, but delays them only briefly if they need this member's vote. Each further
+/// How many ticks a member sits out elections the first time that it abstains. This is long enough for the other
+/// members to finish the election. If they need this member's vote, they are delayed only briefly. Each further
 /// abstention is twice as long, until the member serves clients again.
 ///
-/// The maximum is twice `initLimit`. That is the longest time that an elected leader waits for a member that votes but
-/// then cannot join. A longer abstention would therefore cost more time than voting.
+/// The doubling stops at twice `initLimit`, because a longer abstention could delay the ensemble more than voting
+/// would. Suppose that the member votes, but then cannot join the elected leader. That leader waits for the member for
+/// at most twice `initLimit`.
 const ABSTENTION_TICKS: u32 = 2;
 /// Minimum time to sit out an election, as a multiple of `finalizeWait`. Without this minimum, a short `tickTime` would
 /// let the member return while the election is still running. The member would then win if it has the highest id (seed
@@ -62,8 +63,8 @@ impl FullDisk {
         } else if self.since.take().is_some() {
             self.step_downs = 0;
             // The log has space again. Rejoin elections early only if the full log was the sole reason to sit them out.
-            // If there was another reason, the reported free space may be wrong. For example, after a failed snapshot
-            // installation, the reopened log reports space that it does not have (seed 875896 of the simulator).
+            // If there was a different reason, the log may report free space that it does not have. That happens, for
+            // example, when the log is reopened after a failed snapshot installation (seed 875896 of the simulator).
             if std::mem::take(&mut self.is_for_log) {
                 self.abstains_until = None;
             }
@@ -113,8 +114,8 @@ impl FullDisk {
         self.lacks_memory_until = Some(now + options.ticks(MEMORY_TICKS));
     }
 
-    /// Resets the backoff, so that this server next sits out elections for only the initial duration. Call this when
-    /// the server starts serving clients, even if its disk is still full.
+    /// Resets the backoff. The next time that this server sits out elections, it waits only for the initial duration.
+    /// Call this when the server starts serving clients, even if its disk is still full.
     pub(super) const fn note_serving(&mut self) {
         self.abstained = 0;
     }

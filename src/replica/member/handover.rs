@@ -57,8 +57,8 @@ impl Handover {
     /// Remembers whether this member has voted for the winner of an election.
     pub(super) fn note_outcome(&mut self, outcome: &Outcome, my_id: ServerId) {
         let has_voted = outcome.supporters.contains(&my_id) && outcome.reported_epoch == Epoch(0);
-        // A learner may reconnect to its leader to request a snapshot. It does not vote again in that case, so its
-        // earlier vote still counts.
+        // An outcome has no supporters if the learner only reconnects to its leader to request a snapshot. The learner
+        // does not vote again in that case, so keep its earlier vote for that leader.
         let has_returned = outcome.supporters.is_empty() && self.has_voted_for(outcome.leader);
         self.voted_for = (has_voted || has_returned).then_some(outcome.leader);
     }

@@ -21,9 +21,11 @@ pub(crate) struct Lease {
     gap_start: Option<Instant>,
 }
 
-/// A period of more than one tick in which this member has no lease, so its shards do not answer clients. A shorter
-/// period is ignored, because it cannot make a session expire. Such a short period only delays responses, and a client
-/// that waits for a response counts as active.
+/// A gap is a period of more than one tick in which this member has no lease. Its shards do not answer clients during
+/// that time.
+///
+/// Shorter periods do not count, because they cannot make a session expire. They only delay responses, and a client
+/// counts as active while it waits for a response.
 pub(super) enum Gap {
     None,
     Open,
@@ -40,10 +42,11 @@ impl Lease {
         self.until
     }
 
-    /// Stores the lease that the current role has confirmed. Called at the end of each turn. Does not extend the lease
-    /// while committed transactions are held back from the shards (`is_held_back`), which can happen while a
-    /// configuration is being saved. Those transactions may close sessions, and a longer lease would let the shards
-    /// keep serving the closed sessions.
+    /// Stores the lease that the current role has confirmed. Called at the end of each turn.
+    ///
+    /// The lease is not extended while `is_held_back` returns true. In that case, some committed transactions have not
+    /// reached the shards, because a configuration is still being saved. Those transactions may close sessions. A
+    /// longer lease would let the shards keep serving the closed sessions.
     pub(super) fn update(&mut self, confirmed: Option<Instant>, is_held_back: impl FnOnce() -> bool) {
         let confirmed = confirmed.unwrap_or(Instant(0));
         if confirmed <= self.until || !is_held_back() {
@@ -54,9 +57,11 @@ impl Lease {
         }
     }
 
-    /// Tracks periods without a lease (gaps), because a leader must not expire sessions during them. The leader calls
-    /// this at each tick. Reports [`Gap::Closed`] once per gap. A gap counts as open for at most `syncLimit`, so that
-    /// dead sessions still expire if the quorum is always too slow to renew the lease.
+    /// Tells the leader whether it is in a gap, which is a period without a lease. The leader calls this at each tick,
+    /// because it must not expire sessions during a gap. [`Gap::Closed`] is reported once per gap.
+    ///
+    /// After `syncLimit`, a gap is no longer reported as open. Otherwise, a quorum that is always too slow to renew the
+    /// lease would keep dead sessions alive forever.
     pub(super) fn track_gap(&mut self, now: Instant, options: &MemberOptions) -> Gap {
         if now <= self.until {
             return self.gap_start.take().map_or(Gap::None, |start| Gap::Closed(now.since(start)));

@@ -15,7 +15,8 @@ use crate::time::Instant;
 /// The minimum time that a member must be without a leader before it serves read-only clients, as in Apache.
 const READ_ONLY_PATIENCE_MIN: Duration = Duration::from_secs(2);
 
-/// A member that is withholding its vote waits this many ticks. It then logs the voters that it has not heard from.
+/// After this many ticks in an election, a member that is still withholding its vote logs which voters it is waiting
+/// for.
 const WAIT_TICKS: u32 = 5;
 
 /// The state of a member in an election.

@@ -30,10 +30,12 @@ pub struct EnsembleOptions {
     pub notification_min_ms: u64,
     /// The maximum delay before an election vote is resent, in milliseconds (`fastleader.maxNotificationInterval`).
     pub notification_max_ms: u64,
-    /// How long a server whose vote has a quorum waits for a better vote, in milliseconds (`finalizeWait`).
+    /// `finalizeWait`, in milliseconds. Once a quorum agrees with this server's vote, the server waits this long in
+    /// case a better vote arrives.
     pub finalize_wait_ms: u64,
-    /// `leader.maxTimeToWaitForEpoch`, in milliseconds. It limits how long a new leader keeps waiting for a quorum if
-    /// one of the voters has already started another election. With `None`, only the other timeouts apply.
+    /// `leader.maxTimeToWaitForEpoch`, in milliseconds. A new leader waits for a quorum before it chooses its epoch.
+    /// After waiting this long, it steps down as soon as it sees a voter start another election. With `None`, only the
+    /// other timeouts apply.
     pub epoch_wait_max_ms: Option<u64>,
     /// `readonlymode.enabled`: whether read-only clients are served without a leader.
     pub read_only_mode: bool,
@@ -41,8 +43,9 @@ pub struct EnsembleOptions {
     pub local_sessions: bool,
     /// `localSessionsUpgradingEnabled`: whether a local session becomes global when it creates an ephemeral znode.
     pub local_session_upgrading: bool,
-    /// `zoo.quorum.acceptUnknown`: whether servers outside the configuration may follow. With `reconfigEnabled` they
-    /// may follow even without this option, but the leader then does not trust them.
+    /// `zoo.quorum.acceptUnknown`: whether servers outside the configuration may follow the leader. `reconfigEnabled`
+    /// alone also lets them follow, so that a reconfiguration can add them. In that case, however, the leader does not
+    /// trust what they report about their clients.
     pub accept_unknown: bool,
     /// `forceSnapshotSync`: whether a leader always sends a snapshot.
     pub force_snapshot_sync: bool,

@@ -26,13 +26,13 @@ pub(super) fn is_same_leader(leader: ServerId, before: &Membership, after: &Memb
     before.members.get(&leader).is_none_or(|old| quorum(old) == quorum(new))
 }
 
-/// Answers the client that asked for a reconfiguration. Call this once this server and a quorum of the new
-/// configuration have saved that configuration. From then on, the quorum can restart without the removed members. Only
-/// then is it safe to shut those members down.
+/// Answers the client that asked for a reconfiguration. Call this only after the new configuration is saved on this
+/// server and on a quorum of the new members. The client may shut down the removed members as soon as it has the
+/// answer. By then, the remaining members must be able to restart without them.
 ///
-/// `leaves` holds the decision to step down, if there is one. If this call answers no client, it returns that decision
-/// as an `Err`. If it answers a client, the decision stays in `leaves` until a later turn. Stepping down at once would
-/// close all connections before the response is sent.
+/// `leaves` is set if this server has decided to step down. This function normally returns that decision as an `Err`.
+/// But if it has just answered a client, it keeps the decision in `leaves` for a later turn. Stepping down at once
+/// would close all connections before the response is sent.
 pub(super) fn answer_or_leave(cx: &mut Context<'_>, leaves: &mut Option<StepDown>) -> Step {
     let is_answered = cx.core.release_configuration();
     cx.publish_ready();
@@ -50,9 +50,11 @@ pub(super) fn write_config_znode(cx: &mut Context<'_>) {
     }
 }
 
-/// Call this after the tree has been loaded or replaced. The znode `/zookeeper/config` may hold a newer configuration
-/// than this server's files. If so, this function records the newer configuration as proposed ("last seen"). In either
-/// case, the znode holds the active configuration afterwards, for clients to read.
+/// Reconciles the znode `/zookeeper/config` with this server's configuration files. Call this after the tree has been
+/// loaded or replaced.
+///
+/// If the znode holds a newer configuration than the files, this function records that configuration as proposed ("last
+/// seen"). When the function returns, the znode always holds the active configuration, for clients to read.
 pub(super) fn reconcile_with_data(cx: &mut Context<'_>, source: DataSource) {
     let newer = newer_in_data(cx, source);
     write_config_znode(cx);
@@ -61,13 +63,13 @@ pub(super) fn reconcile_with_data(cx: &mut Context<'_>, source: DataSource) {
     }
 }
 
-/// Returns the configuration in `/zookeeper/config` if it is newer than the one in this server's configuration files.
-/// The znode can be newer if the files were lost, replaced or not writable. The caller treats the result as proposed,
-/// because the log does not show whether it was committed.
+/// Returns the configuration in the znode `/zookeeper/config` if it is newer than this server's configuration files.
+/// That can happen if the files were lost, replaced or not writable. The log does not show whether the returned
+/// configuration was committed, so the caller treats it as only proposed.
 ///
-/// If `source` is the disk, the data may have been copied from another ensemble, to which this server must not connect.
-/// The function returns `None` if the server addresses in the znode indicate such a copy. It does not check the
-/// addresses in data from the leader.
+/// Data on disk may have been copied from another ensemble, and this server must not connect to that ensemble. So if
+/// `source` is the disk, the function also compares the server addresses in the znode with the configured ones. It
+/// returns `None` if they suggest a copy. Data from the leader is not checked in this way.
 fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>> {
     let newest = cx.configurations.newest();
     let recovered = parse(cx.core.pipeline().view().znode(CONFIG_PATH)?.data()?)?;

@@ -10,8 +10,8 @@ use crate::time::Instant;
 const RETRY_MIN: Duration = Duration::from_secs(60);
 const RETRY_MAX: Duration = Duration::from_secs(3600);
 
-/// The backoff state of a member that has refused a leader. It lasts until the member follows a leader again. In the
-/// variants, `wait` is the length of the latest backoff.
+/// The backoff state of a member that has refused a leader. The member keeps this state until it follows a leader
+/// again. Each `wait` field holds the length of the most recent backoff.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) enum Refusal {
     #[default]

@@ -10,8 +10,10 @@ use crate::storage::image::ImageSource;
 use crate::tree::Version;
 
 /// Installs the leader's snapshot. The in-memory state is replaced at once, and the storage saves the snapshot in the
-/// background. A server that stops before the save completes recovers its old state. `is_foreign` means that the
-/// snapshot contains none of the local data.
+/// background. If the server stops before the save completes, it restarts with its old state.
+///
+/// `is_foreign` means that the old state seems unrelated to the leader's, because the snapshot contains none of its
+/// data.
 pub(super) fn install_snapshot(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded, is_foreign: bool) {
     let version = replace_state(cx, zxid, state, DataSource::Leader);
     cx.core.pipeline_mut().begin_fuzzy();
@@ -40,10 +42,10 @@ pub(super) fn take_truncated(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded) 
 
 /// Replaces the in-memory state, and returns the tree version to save as a snapshot.
 ///
-/// In the new state, `/zookeeper/config` may hold a configuration that is newer than the active one. The snapshot must
-/// keep this newer configuration: a server that cannot save its configuration files recovers the configuration from the
-/// snapshot on restart. So this function creates the version first, and only then overwrites the znode with the active
-/// configuration.
+/// This function also overwrites `/zookeeper/config` with the active configuration, but only after it has created the
+/// tree version. The order matters, because in `state` that znode may hold a newer configuration, which the snapshot
+/// must keep. A server that cannot save its configuration files recovers the configuration from the snapshot on
+/// restart.
 fn replace_state(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded, source: DataSource) -> Version {
     let now = cx.now();
     cx.core.pipeline_mut().install(state.tree, state.sessions, zxid, now);

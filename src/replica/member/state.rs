@@ -113,8 +113,9 @@ impl Member {
         }
     }
 
-    /// Stores the time of an event. If the process was suspended before this event, the messages that arrive now may be
-    /// old. In that case this function notifies the current role.
+    /// Stores the time of an event, and uses it to detect that the process was suspended. A long gap since the previous
+    /// event indicates a suspension. The current role is then notified, because the messages that arrive next may be
+    /// old.
     pub(crate) fn note_time(&mut self, now: Instant) {
         if self.lease.note_event(now, &self.options) {
             match &mut self.role {
@@ -146,8 +147,9 @@ impl Member {
     }
 
     pub(crate) fn touch(&self, core: &mut Core, connection: ConnectionId, session: SessionId, at: Instant) {
-        // If the session has ended, keep its connection open until `closeSession` is answered. That response may wait
-        // for the disk. For a learner's local session, it may also wait for the leader's responses to earlier requests.
+        // A session can end before its `closeSession` is answered. Keep the connection open until then, so that the
+        // client gets the response. The response may still be waiting for the disk. If the session is local to a
+        // learner, the response may also wait for the leader to answer earlier requests.
         clients::touch(core, connection, session, at, || match &self.role {
             Role::Settling => true,
             Role::Looking(looking) => !looking.is_read_only(),
@@ -186,8 +188,11 @@ impl Member {
     /// Makes a learner that is out of memory leave the ensemble. It has no other way to stop its tree from growing,
     /// because it cannot reject committed writes.
     ///
-    /// The learner rejoins after a pause, because only the leader's transactions can delete znodes and so free memory.
-    /// A learner that is receiving a snapshot does not leave, because installing the snapshot frees the old state.
+    /// After a pause, the learner rejoins. It can free memory only by deleting znodes, and for that it needs the
+    /// leader's transactions.
+    ///
+    /// A learner that is receiving a snapshot does not leave at all, because installing the snapshot frees the old
+    /// state.
     pub(crate) fn handle_memory_exhausted(&mut self, core: &mut Core) {
         self.run(core, |role, cx| match role {
             Role::Following(following) if following.is_serving() => {

@@ -39,7 +39,9 @@ const CONNECTION: ConnectionId = ConnectionId { shard: 0, slot: 0, generation: 1
 struct World {
     now: Duration,
     servers: BTreeMap<i64, Replica>,
-    /// For each connected learner: its own id for the connection, its leader, and the leader's id for the connection.
+    /// The connection of each learner to its leader, keyed by the learner's server id. `DialId` identifies the
+    /// connection at the learner, and `LinkId` identifies it at the leader. The `i64` between them is the leader's
+    /// server id.
     links: BTreeMap<i64, (DialId, i64, LinkId)>,
     next_link: u32,
     /// The servers that are up and reachable.
@@ -64,8 +66,8 @@ struct World {
     /// If `Some`, the events that report an installed snapshot are stored here instead of being delivered. This
     /// simulates a slow installation.
     installing: Option<Vec<Event>>,
-    /// Whether learners see their leader as an Apache server, which accepts no keepalives and does not wait for a
-    /// snapshot installation.
+    /// Whether learners treat their leader as an Apache server. An Apache leader accepts no keepalives, and does not
+    /// wait for a learner to install a snapshot.
     has_apache_leader: bool,
     /// Learners that do not announce support for session password keys.
     without_keys: BTreeSet<i64>,
@@ -165,7 +167,8 @@ impl World {
         Self::with("participant", pipeline::Options { reconfig_enabled: true, ..pipeline::Options::default() })
     }
 
-    /// Creates an ensemble in which server 1 has this role, and an epoch has at most `epoch_txns_max` transactions.
+    /// Creates an ensemble whose epochs are limited to `epoch_txns_max` transactions. `role` is the role of server 1:
+    /// `participant` or `observer`.
     fn with_epochs_of(role: &str, epoch_txns_max: u32) -> Self {
         Self::with(role, pipeline::Options { epoch_txns_max, ..pipeline::Options::default() })
     }
@@ -425,8 +428,8 @@ impl World {
         }
     }
 
-    /// Isolates the leader, server 3, and lets it process the request in `bodies` and `item`. Server 3 then goes down,
-    /// and the others elect server 2.
+    /// Cuts the leader, server 3, off from its followers, and gives it a request (`item`, with its bytes in `bodies`).
+    /// Server 3 then goes down, and the other two servers elect server 2.
     fn leave_behind(&mut self, bodies: Vec<u8>, item: ShardItem) {
         self.up = BTreeSet::from([3]);
         let now = self.now();
@@ -441,8 +444,8 @@ impl World {
         assert_eq!(self.standings()[1], Standing::Leading);
     }
 
-    /// Server 2 loses all its followers and steps down. Then only server 3 comes back, and follows server 2. Every log
-    /// truncation fails in this scenario.
+    /// Makes every log truncation fail, and then reduces the ensemble to servers 2 and 3. First, server 2 loses all its
+    /// followers and steps down. Then only server 3 comes back, and follows server 2.
     fn leave_two(&mut self) {
         self.logs_begin_late = true;
         self.up = BTreeSet::from([2]);
@@ -705,9 +708,9 @@ fn records_waiting_for_log_space_are_merged_into_few_batches() {
     assert_eq!(world.servers[&1].core().log_durable(), world.servers[&3].published_version().zxid());
 }
 
-/// After a slow disk operation, a learner may receive a burst of records in one turn. The burst can be larger than the
-/// space that the log ever has available at once. Regression test: these records used to form a single batch, which the
-/// log never accepted.
+/// Regression test: a learner must split a burst of records into batches that fit into the log. After a slow disk
+/// operation, the learner may receive many records in one turn. It used to put them all into one batch. That batch
+/// needed more space than the log ever offers at once, so the log never accepted it.
 #[test]
 fn a_burst_of_records_is_split_into_batches_that_fit_the_log() {
     let mut world = World::with_epochs_of("observer", u32::MAX);
@@ -739,9 +742,9 @@ fn a_burst_of_records_is_split_into_batches_that_fit_the_log() {
     assert_eq!(world.servers[&1].core().log_durable(), world.servers[&3].published_version().zxid());
 }
 
-/// Writes continue while a member installs a snapshot. Afterwards the member receives all of them at once, and they may
-/// exceed the granted log space. Regression test: the member used to mistake this shortage for a full disk, and kept
-/// requesting snapshots for as long as the load lasted.
+/// A member must accept the backlog of writes that builds up while it installs a snapshot. It gets the whole backlog at
+/// once, and the backlog can exceed the log space that is currently available. Regression test: the member used to
+/// mistake this shortage for a full disk. It then kept requesting snapshots for as long as the writes continued.
 #[test]
 fn a_large_backlog_received_during_snapshot_installation_is_accepted() {
     let mut world = World::with_epochs_of("observer", u32::MAX);
@@ -811,7 +814,8 @@ fn a_leader_pause_does_not_expire_sessions_that_are_active_on_a_follower() {
     }
 }
 
-/// Forwarded requests wait while the leader's log has no space. A learner that keeps sending is disconnected.
+/// While the leader's log has no space, the leader queues the requests that learners forward. That queue must stay
+/// bounded, so the leader disconnects a learner that keeps sending.
 #[test]
 fn forwarded_requests_waiting_for_log_space_are_bounded() {
     let mut world = World::new();
@@ -837,9 +841,11 @@ fn forwarded_requests_waiting_for_log_space_are_bounded() {
     assert_eq!(stalled(replica), 0, "the closed link's stalled requests are dropped");
 }
 
-/// A client sends a request through one learner, moves to another learner, and returns to the first. The request
-/// reaches the leader after the first move, and waits for log space until the client has returned. The request must
-/// still fail with "session moved" (simulator seed 196353).
+/// A request fails with "session moved" even if the session has moved back before the request runs (simulator seed
+/// 196353).
+///
+/// A client sends a request through learner 1 and then moves to learner 2. Only then does the request reach the leader,
+/// where it waits for log space. During that wait, the client returns to learner 1.
 #[test]
 fn a_stalled_request_of_a_moved_session_is_rejected_even_if_the_session_moves_back() {
     let mut world = World::new();
@@ -905,8 +911,8 @@ fn zookeeper_2845_a_former_leader_drops_its_uncommitted_proposal_when_it_follows
 /// If a server's log does not reach back to the truncation point, the server needs a snapshot. It requests one by
 /// hiding its history from the leader.
 ///
-/// While the server hides its history, it does not count towards a new leader's quorum. So it must show its history
-/// again to later leaders. If it kept hiding and only one other server were left, that server would never get a quorum
+/// The server must show its history again when it connects to a later leader. While it hides the history, it does not
+/// count towards a new leader's quorum. With only two of three servers left, no leader would then ever get a quorum
 /// (seed 452268 of the simulator).
 #[test]
 fn a_snapshot_replaces_an_untruncatable_log_with_only_two_servers_left() {
@@ -922,8 +928,9 @@ fn a_snapshot_replaces_an_untruncatable_log_with_only_two_servers_left() {
     assert_eq!(tree.digest(), world.servers[&2].core().pipeline().view().digest());
 }
 
-/// A learner whose log cannot be truncated needs a snapshot, even if the leader has no data. The learner requests the
-/// snapshot by hiding its history. The leader must not treat this learner as one that really has no history.
+/// A learner whose log cannot be truncated must get a snapshot, even if the leader has no data. The learner requests
+/// the snapshot by hiding its history. The leader must not conclude that the learner is empty too and therefore needs
+/// no snapshot.
 #[test]
 fn a_snapshot_replaces_an_untruncatable_log_even_if_the_leader_is_empty() {
     let mut world = World::new();

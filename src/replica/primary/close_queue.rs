@@ -17,8 +17,8 @@ pub(crate) enum Asker {
     Learner(i32),
 }
 
-/// The queue of sessions that are being closed. Closing a session can take several transactions, and each session here
-/// waits for its next one.
+/// The queue of sessions that are being closed. Closing a session can take several transactions. A session waits in
+/// this queue until the primary creates the next of those transactions.
 #[derive(Default)]
 pub(crate) struct Endings {
     line: VecDeque<SessionId>,
@@ -26,12 +26,12 @@ pub(crate) struct Endings {
     askers: BTreeMap<SessionId, VecDeque<Asker>>,
     /// The zxid of the newest transaction that was created to close a session.
     last: Zxid,
-    /// The number of ephemerals deleted by close requests that bypassed the queue. Only transactions after the zxid
-    /// `spent_after` are counted.
+    /// A running total of the ephemerals deleted by close requests that ran at once, without waiting in this queue. The
+    /// total covers only the transactions after the zxid `spent_after`. The method `spend` limits it to a budget.
     spent: usize,
     spent_after: Zxid,
-    /// The cutoff time for expiry. The server closes the sessions that had timed out by this time, one after another. A
-    /// session survives if its client becomes active before the server closes it.
+    /// The cutoff time for session expiry. The server closes the sessions that had timed out by this time, one after
+    /// another. Such a session survives if its client becomes active again before the server closes it.
     due: Instant,
     /// Whether the last attempt to close a session failed for lack of log space. The next attempt follows when there is
     /// more space, or at the next tick.
@@ -52,16 +52,20 @@ impl Endings {
         self.client(session) == Some(connection)
     }
 
-    /// Whether no `closeSession` request is waiting and no session is partly closed. A clean shutdown waits for partly
-    /// closed sessions because it may be followed by a downgrade. An earlier release of this server would keep such
-    /// sessions alive.
+    /// Whether all closing work is done: no `closeSession` request is waiting, and no session is partly closed.
+    ///
+    /// A clean shutdown waits for partly closed sessions, in case the operator downgrades the server next. An earlier
+    /// release would not finish closing such sessions, and would keep them alive.
     pub(crate) fn is_drained(&self, sessions: &Sessions) -> bool {
         self.askers.is_empty() && !self.line.iter().any(|session| sessions.is_ending(*session))
     }
 
-    /// Returns whether a session with this many `ephemerals` may bypass the queue and close at once. If so, its
-    /// ephemerals are added to the running total `spent`, which must stay within `budget`. The first close in the total
-    /// is exempt from that limit. Once clients can see that first close, the total restarts from zero.
+    /// Returns whether a session may bypass the queue and close at once. `ephemerals` is the number of its ephemeral
+    /// znodes.
+    ///
+    /// The sessions that bypass the queue form a group, and `spent` counts the group's ephemerals. The first session of
+    /// a group is always allowed, and so is a session without ephemerals. Any other session is allowed only if `spent`
+    /// stays within `budget`. A new group starts once clients can see that the first session has closed.
     ///
     /// `last` is the zxid of the newest transaction, and `published` is the newest zxid that clients see.
     pub(super) fn spend(&mut self, ephemerals: usize, budget: usize, last: Zxid, published: Zxid) -> bool {
@@ -127,8 +131,9 @@ impl Endings {
         }
     }
 
-    /// Whether the next group of closeSession transactions may be created. This requires that the previous group is
-    /// published, and that no attempt to close a session is waiting for log space.
+    /// Whether the server may create more transactions to close the queued sessions. Clients must first be able to see
+    /// all earlier transactions that were created for this purpose. The server also waits if its last attempt failed
+    /// for lack of log space.
     pub(super) fn is_ready(&self, published: Zxid) -> bool {
         !self.waits_for_room && self.last <= published
     }
@@ -142,7 +147,8 @@ impl Endings {
         self.waits_for_room = !has_room;
     }
 
-    /// Allows another attempt to close a session that the log had no space for. The log may have more space now.
+    /// Lets the closing of sessions resume if it had stopped for lack of log space. Call this when the log may have
+    /// more space.
     pub(crate) const fn retry(&mut self) {
         self.waits_for_room = false;
     }

@@ -1,12 +1,15 @@
 //! Session expiry, and sessions that take several transactions to close.
 //!
-//! Sessions are closed in steps, which this module calls *turns*. One turn deletes at most as many ephemerals as a
-//! single transaction may delete. The next turn starts only when this turn's transactions are published. So other
-//! requests run in between, and the shards do not lag far behind. A session that needs several turns waits in a queue
-//! between its turns, so that it does not delay other sessions.
+//! Sessions are closed in small steps, so that other requests can run in between and the shards can keep up. This
+//! module calls such a step a *turn*. One turn deletes no more ephemerals than a single transaction may delete. The
+//! next turn starts only after this turn's transactions are published.
 //!
-//! A `closeSession` request that needs only one turn normally bypasses the queue. Together, these requests may delete
-//! only as many ephemerals as one turn may. Once that limit is reached, further requests are queued too.
+//! A session with many ephemerals needs several turns. It goes back into a queue after each turn, so that it does not
+//! delay other sessions.
+//!
+//! A `closeSession` request normally bypasses the queue if the session can be closed in one turn. To limit bursts,
+//! these requests share a budget: together, they may delete only as many ephemerals as one turn may. A request that
+//! would exceed the budget is queued too. The budget is renewed once the first of these closes is published.
 
 use super::close_queue::Asker;
 use super::{Primary, has_room_for_session, transact_unanswered};
@@ -31,8 +34,9 @@ pub(super) fn expire_sessions<P: Primary>(primary: &mut P, core: &mut Core) -> R
 /// Decides whether a request to close a session must wait in the queue, and queues it if so. Returns whether the
 /// request was queued.
 ///
-/// A request is queued if the close needs several transactions. It is also queued if this close and other recent closes
-/// would together delete more ephemerals than one transaction may delete. This second rule limits bursts of deletions.
+/// A request is queued if closing its session takes several transactions. A request that needs only one transaction may
+/// be queued too, to limit bursts of deletions. Recent closes share one budget: together, they may delete only as many
+/// ephemerals as one transaction may. A request that would exceed this budget is queued.
 pub(crate) fn defer_end(primary: &mut impl Primary, core: &mut Core, session: SessionId, asker: Asker) -> bool {
     let pipeline = core.pipeline();
     let is_known = pipeline.sessions().timeout_ms(session).is_some();
@@ -134,8 +138,8 @@ fn continue_end(primary: &mut impl Primary, core: &mut Core, session: SessionId)
     primary.on_ending(core, session);
 }
 
-/// Calls `make` to create a transaction that closes a session. Also closes the session's connection. The exception is
-/// the `client` connection, which stays open because it is still waiting for its response.
+/// Closes a session with the transaction that `make` creates, and closes the session's connection too. If that
+/// connection is `client`, it stays open, because it is still waiting for its response.
 fn transact_end(
     primary: &mut impl Primary,
     core: &mut Core,

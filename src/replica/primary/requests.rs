@@ -23,8 +23,8 @@ pub(crate) fn can_handle_now(core: &Core, bodies: &[u8], request: &ClientRequest
         }
 }
 
-/// Whether all records that this request can produce fit in the log. Only records that create or close a session may
-/// use the log space that is reserved for sessions.
+/// Whether the log has space for all records that this request can produce. Part of the log space is reserved for
+/// creating and closing sessions. Other requests must fit without that reserve.
 pub(crate) fn has_room_for_write(core: &Core, request: &Request<'_>) -> bool {
     if request.op == OpCode::SYNC {
         return true;

@@ -7,8 +7,9 @@
 //! The clients that were just answered may write again in less time than a sync takes. In that case, it is faster to
 //! wait for their writes. One sync then serves both groups, and the device does half the work.
 //!
-//! So the replica holds (delays) the next batch until that batch has gained as many records as the previous batch had.
-//! The delay is at most 80% of the time that the previous batch took, because waiting for a whole sync gains nothing.
+//! So the replica holds (delays) the next batch to wait for those writes. For example, if the previous batch had ten
+//! records, the replica waits for ten more records to arrive. The delay is at most 80% of the previous batch's
+//! duration, because waiting for a whole sync would gain nothing.
 //!
 //! Holding helps only if the clients write again in time. It fails if clients pause between requests, send at a fixed
 //! rate, or send more requests than the cores can handle during the delay. When holding keeps failing, the replica
@@ -30,15 +31,17 @@ const HOLD_MAX: Duration = Duration::from_micros(500);
 /// throughput. In measurements, the delay did not change throughput with 8 clients, but lowered it by 10% with 100
 /// clients.
 const RECORDS_MAX: u64 = 16;
-/// The maximum backoff, in batches. If a held batch does not receive its expected writes, at most this many later
-/// batches are written without a delay.
+/// The maximum backoff, in batches. A batch may be held back to wait for more writes. If those writes do not arrive,
+/// the next batches are written without waiting. The backoff is the number of those batches.
 const SKIP_MAX: u32 = 512;
-/// The number of successful holds in a row after which the backoff is halved. A hold succeeds if the expected writes
-/// arrive in time. The backoff is the number of batches that are not held after a failed hold.
+/// The backoff is halved after this many successful holds in a row. A hold is the delay of one batch, and it succeeds
+/// if the expected writes arrive in time.
 ///
-/// One success is not enough, because holding costs more than it gains if every second hold fails. For example, suppose
-/// that one client pauses between writes for slightly less than a disk sync takes, and a second client for slightly
-/// more. Halving the backoff after every success would cost these clients 20% of their throughput.
+/// One success is not enough. If every success halved the backoff, the replica would keep holding batches even when
+/// half of the holds fail. At that failure rate, holding costs more than it gains.
+///
+/// For example, take two clients that pause between writes. One pauses for slightly less time than a disk sync takes,
+/// and the other for slightly more. Halving the backoff after every success would cost them 20% of their throughput.
 const TRUE_IN_A_ROW: u32 = 3;
 
 /// Decides whether to delay the next batch.
@@ -50,11 +53,11 @@ pub(super) struct Gathering {
     hold: Option<Hold>,
     /// The number of upcoming batches that will not be delayed.
     skip: u32,
-    /// The next backoff. `skip` is set to this value when a batch is delayed and the clients do not write again in
-    /// time.
+    /// The next backoff, in batches. When a delay fails because the expected writes do not arrive in time, `skip` is
+    /// set to this value.
     skip_next: u32,
-    /// The number of delayed batches in a row for which the expected writes arrived in time. When it reaches
-    /// `TRUE_IN_A_ROW`, `skip_next` is halved and this count restarts at zero.
+    /// Counts consecutive successful delays. A delay succeeds if the expected writes arrive before it times out. When
+    /// the count reaches `TRUE_IN_A_ROW`, `skip_next` is halved and the count restarts at zero.
     came_true: u32,
 }
 

@@ -70,8 +70,9 @@ impl Standalone {
                     return;
                 }
                 if connect.session != SessionId::NONE && connect.password.is_some() {
-                    // If this server cannot use the tree's session password key, withdraw the key first. The password
-                    // check and the tree then agree on whether a key is in use.
+                    // The tree may name a key for session passwords that this server cannot use. In that case, mark the
+                    // key as no longer in use before checking the password. Otherwise the check would ignore a key that
+                    // the tree still shows as in use.
                     let Ok(()) = self.update_key(core);
                 }
                 primary::handle_connect(self, core, connect);
@@ -135,8 +136,8 @@ impl Primary for Standalone {
     }
 
     fn update_key(&mut self, core: &mut Core) -> Result<(), Infallible> {
-        // If this server cannot use a session key, withdraw the stored key, so that it cannot become active again after
-        // a restart.
+        // If this server cannot use a key for session passwords, withdraw (deactivate) the key that is stored in the
+        // tree. Otherwise the server could start using that key again after a restart.
         if core.pipeline().key_use() == KeyUse::Unable && core.pipeline().view().uses_session_key() {
             primary::change_key(self, core, KeyPlan::Withdraw)?;
         }

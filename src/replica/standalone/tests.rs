@@ -153,8 +153,9 @@ fn queue_latency_ends_at_batch_launch_and_apply_latency_at_publication() {
         Some(_) => panic!("expected an append, got another action"),
         None => panic!("expected an append, got no action"),
     };
-    // The first write goes to the log at once. The second write reaches the replica one second after its shard sent it.
-    // That write waits until the first is durable. It is then delayed briefly, in case the first client writes again.
+    // Write 1 goes to the log at once. Write 2 leaves its shard at second 11 and reaches the replica at second 12. It
+    // waits there until write 1 is durable. The replica then holds write 2 a little longer, in case the client of write
+    // 1 writes again.
     replica.handle(at(10), write(1, at(10).instant));
     replica.settle(at(10));
     let first = append(&mut replica);

@@ -188,11 +188,13 @@ pub(super) fn is_same(one: &Path, other: &Path) -> bool {
     }
 }
 
-/// Drops a file from the page cache, so that the next read comes from the device. This matters after a failed sync: the
-/// kernel then keeps the written pages and marks them clean, although they are not on disk. A restarted server would
-/// read these pages and assume that they are durable. Syncing again would not help, because a sync skips clean pages. A
-/// power failure would then lose the data. Some file systems (tmpfs) cannot drop cached pages, which is harmless
-/// because they have no device.
+/// Drops a file from the page cache, so that the next read comes from the device.
+///
+/// This prevents data loss after a failed sync. The kernel then marks the written pages as clean, although they are not
+/// on disk. Syncing again does not help, because a sync skips clean pages. A restarted server would read the cached
+/// data and assume that it is durable, but a power failure would lose it.
+///
+/// Some file systems (tmpfs) cannot drop cached pages. That is harmless, because they have no device.
 pub(super) fn drop_cache(file: &File) -> io::Result<()> {
     // A killed server may have left valid data that is not synced yet. Sync it before dropping the cache.
     file.sync_data()?;
@@ -219,7 +221,8 @@ pub(super) fn write_in_place(file: &File) {
 
 /// Bytes available to unprivileged users on the folder's file system; `u64::MAX` if unknown.
 pub(super) fn free_bytes(folder: &File) -> u64 {
-    // SAFETY: an all-zero struct is valid, the call writes at most its size, and the descriptor is open.
+    // SAFETY: all zeros is a valid `statvfs`. `fstatvfs` writes only within that struct, and the descriptor of `folder`
+    // is open.
     unsafe {
         let mut found: libc::statvfs = std::mem::zeroed();
         if libc::fstatvfs(folder.as_raw_fd(), &raw mut found) != 0 {
@@ -245,8 +248,8 @@ pub(super) fn reserve(file: &File, len: u64) -> io::Result<()> {
         let error = io::Error::last_os_error();
         match error.raw_os_error() {
             Some(libc::EINTR) => {}
-            // Not every file system can preallocate. A later write may then fail for lack of space, like any other
-            // write.
+            // This file system cannot preallocate, so only set the file's length. That reserves no space, so a later
+            // write may fail if the disk is full.
             Some(libc::EOPNOTSUPP | libc::ENOSYS) => return file.set_len(len),
             _ => return Err(error),
         }

@@ -1,9 +1,10 @@
 //! The user names of each connection (Apache's `AuthUtil.getUsers`).
 //!
-//! A connection may have 128 KiB of identities. Repeating them in every audit line would let tiny requests fill the
-//! disk. Simply truncating the list would let a client hide its real name after many other names. So every line repeats
-//! only a short list of names. A name that does not fit into that list is logged once, in the first line after the
-//! client has added it.
+//! Every audit line repeats only a short list of the connection's user names. A name that does not fit into that list
+//! is logged just once. It appears in the first line that is written after the client adds the name.
+//!
+//! A connection may have 128 KiB of identities. Repeating them all in every line would let tiny requests fill the disk.
+//! Never logging the extra names would let a client hide its real name after many other names.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,15 +15,16 @@ use super::record::Client;
 use crate::replica::message::{ConnectionId, Write};
 use crate::wire::acl::Id;
 
-/// Maximum length of the list of user names that is repeated in each audit line of a connection.
+/// Each audit line of a connection repeats the client's user names. This constant limits the length of the repeated
+/// list, in bytes.
 pub(super) const REPEATED_BYTES_MAX: usize = 512;
 
 /// Appended to a list of user names to show that some names were left out.
 const OMITTED: &str = "...";
 
-/// Remembers which user names were already logged. For each connection slot (shard and slot number), the map holds the
-/// connection that last produced an audit line. A new connection in a slot replaces the old entry, so the map needs no
-/// cleanup.
+/// Remembers, per connection, which user names have already appeared in the audit log. The map's key is the
+/// connection's shard and slot number. When a new connection reuses a slot, it overwrites the old entry, so the map
+/// needs no cleanup.
 #[derive(Default)]
 pub(super) struct Clients(HashMap<(u8, u32), Known>);
 
@@ -35,8 +37,8 @@ struct Known {
 
 /// The sender of a request, as the audit log shows it.
 pub(super) struct Sender {
-    /// The client's description for the request's first audit line. It includes all user names that were not logged
-    /// before.
+    /// Describes the client in the first audit line of the request. This description includes every user name of the
+    /// client that has not been logged yet.
     pub(super) first: Arc<Client>,
     /// The client's description for the second and later audit lines of a `multi`. It lists only the user names that
     /// fit into `REPEATED_BYTES_MAX`.
@@ -44,8 +46,11 @@ pub(super) struct Sender {
 }
 
 impl Sender {
-    /// Describes the sender of a request that might not produce an audit line. This function does not mark the client's
-    /// new user names as logged. Marking them without writing a line could keep them out of the audit log forever.
+    /// Describes the sender of a request that might not produce an audit line. The description has only the user names
+    /// that fit into `REPEATED_BYTES_MAX`.
+    ///
+    /// This function does not mark any name as logged. If it did and the request produced no line, a name that does not
+    /// fit would never reach the audit log.
     pub(super) fn abbreviated(write: &Write) -> Self {
         Self::repeating(describe(write, |_| false))
     }

@@ -12,8 +12,8 @@ use crate::pipeline::{CONFIG_PATH, auth};
 use crate::wire::acl::{AclList, Perms};
 use crate::wire::create_mode::CreateMode;
 
-/// Maximum number of escaped characters in one value. Further special characters are written as `?`, because an escape
-/// sequence can be six times as long as its character.
+/// The maximum number of special characters that are escaped in one value. Any further ones are written as `?`. This
+/// limits the length of a line, because an escape sequence takes up to six characters.
 const ESCAPES_MAX: usize = 32;
 
 /// The letters of the permissions, in Apache's order.

@@ -20,8 +20,8 @@ use crate::wire::op::OpCode;
 /// A connection's requests are abandoned if none of them is answered for this long.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Maximum total size of the requests that wait for their responses. Above this limit, the connections with the largest
-/// backlogs have their requests abandoned.
+/// Maximum total size of the requests that wait for their responses. Above this limit, the recorder abandons all
+/// requests of the connections that have the largest backlogs.
 pub(super) const BYTES_MAX: usize = 128 << 20;
 
 /// A request that the replica has received.
@@ -62,9 +62,9 @@ impl Request {
 
 /// The unanswered requests of one connection.
 struct Backlog {
-    /// The number of abandoned requests that came before `requests` and are still unanswered. That many responses are
-    /// skipped before the next one is matched with a request. Matching by xid alone would not work, because a client
-    /// can repeat an xid. A late response could then be mistaken for the result of a later request.
+    /// The number of abandoned requests that are still unanswered. They are older than `requests`, so the next
+    /// responses belong to them and are skipped. The xid alone cannot identify those responses, because a client can
+    /// reuse an xid. A late response could then be mistaken for the result of a newer request.
     abandoned: usize,
     requests: VecDeque<Request>,
     bytes: usize,
@@ -123,9 +123,9 @@ impl Pending {
         self.abandon(now, is_overdue)
     }
 
-    /// If the pending requests exceed [`BYTES_MAX`], abandons all requests of the connections with the most pending
-    /// bytes. The search for those connections is expensive, because it visits every connection. To keep such searches
-    /// rare, each one frees at least half of the pending bytes.
+    /// Frees memory if the pending requests take more than [`BYTES_MAX`]. It finds the connections with the most
+    /// pending bytes and abandons all their requests. This is expensive, because it visits every connection. It
+    /// therefore frees at least half of the pending bytes, so that it rarely has to run.
     pub(super) fn abandon_excess(&mut self, now: Instant) -> Vec<Audited> {
         if self.bytes <= BYTES_MAX {
             return Vec::new();

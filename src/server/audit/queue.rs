@@ -1,10 +1,12 @@
 //! The queue of audit records that wait for the writer thread. Its size in bytes is limited.
 //!
-//! A client that floods the queue must lose its own records, not those of others. So each client's limit depends on how
-//! much of the queue is still free. The queued records of one client address may take at most as many bytes as remain
-//! free. Those of one session may take at most half as many. The free space shrinks as records are added, so one
-//! address can fill only half of the queue, and one session only a third. See Choudhury and Hahne, "Dynamic queue
-//! length thresholds for shared-memory packet switches".
+//! A client that floods the queue must lose its own records, not those of others. So each client has a limit, which
+//! shrinks as the queue fills up.
+//!
+//! The records from one client address may take no more bytes than are still free. One address can therefore fill at
+//! most half of the queue. The records of one session may take only half as many bytes as are still free. One session
+//! can therefore fill at most a third. See Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory
+//! packet switches".
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};

@@ -89,7 +89,8 @@ impl Group {
     /// Starts a server unless it is running.
     pub(super) fn start(&self, index: usize) -> Result<(), Error> {
         let node = &self.nodes[index];
-        // Clean up a failed server so that it restarts below. Ignore its error, which is already logged.
+        // If the server has failed, this call marks it as not running, so the code below starts it again. The returned
+        // error is already logged, so ignore it.
         drop(node.check_not_failed());
         let mut running = node.running();
         if running.is_none() {
@@ -107,9 +108,10 @@ impl Group {
         drop(session);
         end(server);
         drop(running);
-        // If this server was the leader, the other members will soon close their client connections. A write in flight
-        // would then have an unknown outcome. To avoid that, drop the session that each member's handle uses. A new
-        // session opens only once there is a leader.
+        // Drop the cached session of every other member too, so that the next write does not use a failing connection.
+        // If the stopped server was the leader, the other members will soon close their client connections. A write on
+        // such a connection would have an unknown outcome. A new session avoids this, because it opens only once there
+        // is a leader.
         for node in &self.nodes {
             if let Some(running) = node.running().as_mut() {
                 running.session = None;

@@ -45,8 +45,8 @@ const OPERATION_OVERHEAD_BYTES: usize = 64;
 /// The server listens on 127.0.0.1, and any ZooKeeper client can use [`connect_string`](Self::connect_string). The port
 /// stays the same over [`crash`](Self::crash), [`stop`](Self::stop) and [`start`](Self::start), so clients can reconnect.
 ///
-/// A clone is another handle to the same server. The server shuts down cleanly when its last handle is dropped. An
-/// ensemble member keeps running as long as any handle to the ensemble, or to one of its members, exists.
+/// A clone is another handle to the same server. A standalone server shuts down cleanly when its last handle is
+/// dropped. In an ensemble, any handle to the ensemble or to a member keeps all members running.
 ///
 /// The crate page explains [versions](crate#versions), [calls from async code](crate#calls-from-async-code) and the
 /// [resources](crate#resources) that a server needs.
@@ -146,8 +146,8 @@ impl ZookeeperServer {
     pub fn set(&self, path: &str, data: impl AsRef<[u8]>, new_version: i32) -> Result<Stat, Error> {
         let (data, failed) = (data.as_ref(), |kind| Error::new("set", path, kind));
         if new_version == 0 {
-            // The request sends `new_version - 1` as the expected version. Here that would be -1, which means "any
-            // version".
+            // Reject 0, because it would turn off the version check. The request carries `new_version - 1` as the
+            // expected version, and -1 means "any version".
             return Err(failed(ErrorKind::BadVersion));
         }
         check_size(path, data, 1).map_err(failed)?;
@@ -166,8 +166,8 @@ impl ZookeeperServer {
         self.node().call(self.group.settings.timeout, request)
     }
 
-    /// Runs a read. An ensemble member first syncs with its leader. A read changes nothing, so it is retried if the
-    /// connection is lost.
+    /// Runs the read `request`. If this server is an ensemble member, it first syncs with its leader. If the connection
+    /// is lost, the read is retried, which is safe because it changes nothing.
     fn read<T>(&self, path: &str, request: impl Fn(&Client) -> Result<T, client::Error>) -> Result<T, ErrorKind> {
         let begun = clock::now();
         loop {
@@ -249,8 +249,9 @@ fn check_size(path: &str, data: &[u8], operations: usize) -> Result<(), ErrorKin
     Ok(())
 }
 
-/// Creates a znode that already has the given `version`. One transaction creates the znode and then sets its data
-/// `version` times. Only the last operation carries `data`.
+/// Creates a znode whose data version starts at `version`. Each `setData` raises the version by one, so a single
+/// `multi` creates the znode and repeats `setData` until it reaches that version. Only the last operation writes
+/// `data`; the earlier ones write empty data.
 fn create_at_version(client: &Client, path: &str, data: &[u8], version: i32) -> Result<Stat, client::Error> {
     if version == 0 {
         return client.create(path, data);

@@ -34,9 +34,11 @@ use crate::wire::stat::Stat;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// The crate page explains [versions](crate#versions) and [calls from async code](crate#calls-from-async-code). The
-/// directory has the server's format, so a standalone server can serve it after the storage is closed.
-/// Never open the directory of an ensemble member: the other members would not learn of the changes.
+/// The crate page explains [versions](crate#versions) and [calls from async code](crate#calls-from-async-code).
+///
+/// A `Storage` writes its directory in the same format as the server. After you close the `Storage`, a standalone
+/// server can therefore use that directory. Never open the directory of an ensemble member: the other members would not
+/// learn of the changes.
 pub struct Storage {
     tree: DurableTree,
     directory: PathBuf,

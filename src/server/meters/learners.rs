@@ -11,8 +11,8 @@ use crate::replica::{LearnerRank, Replica};
 use crate::server::peers::{Peers, SendQueue};
 use crate::time::Instant;
 
-/// The limit on the number of learners that have metrics. A voter gets metrics even if the limit is reached. With
-/// `zoo.quorum.acceptUnknown`, peers choose their own ids, so without this limit they could create any number of
+/// The maximum number of learners that get their own metrics. The limit is needed because peers choose their own ids if
+/// `zoo.quorum.acceptUnknown` is set. They could then create any number of metrics. Voters are exempt and always get
 /// metrics.
 const LEARNERS_MAX: usize = 32;
 
@@ -24,8 +24,8 @@ pub(super) struct LearnerMeter(BTreeMap<ServerId, (LearnerFigures, Probe)>);
 struct Probe {
     link: Option<LinkId>,
     pushed_bytes: u64,
-    /// A sampled byte that has not been sent yet: its offset in the connection's output, and when it was queued. It is
-    /// used to measure the wait in the send queue.
+    /// Measures how long output waits in the send queue, by tracking one queued byte until it is sent. Holds that
+    /// byte's offset in the connection's output, and the time at which it was queued.
     unsent: Option<(u64, Instant)>,
     /// The sampled proposal whose ACK has not arrived yet: its zxid, and when it was sent.
     unacked: Option<(Zxid, Instant)>,

@@ -8,9 +8,9 @@
 use crate::replica::LearnerRank;
 use crate::replica::event::LinkId;
 
-/// Maximum total of bytes queued for all servers outside the configuration. By default, the leader's in-memory history
-/// of transactions has the same size. A server that is disconnected at this limit can therefore usually catch up with a
-/// DIFF, because the history still has the transactions that it missed.
+/// The shared limit on the bytes queued for all unknown servers. A server that is disconnected at this limit can
+/// usually catch up with a DIFF. That is because, by default, the leader keeps the same amount of recent transactions
+/// in memory.
 pub(super) const STRANGERS_BYTES_MAX: usize = 64 << 20;
 
 /// The size of one learner's send queue.
@@ -20,9 +20,9 @@ pub(super) struct Queue {
     pub(super) bytes: usize,
 }
 
-/// Returns the links that must be closed to keep two groups within their budgets: the observers, and the unknown
-/// servers. The links with the longest queues are chosen first. A voter's link is never chosen, because each voter has
-/// its own limit.
+/// Returns the links to close because their group has exceeded its budget for queued bytes. The observers form one
+/// group, and the unknown servers form the other. Within a group, the links with the longest queues are chosen first. A
+/// voter's link is never chosen, because each voter has its own limit.
 pub(super) fn excess(mut queues: Vec<Queue>, strangers_max: usize, observers_max: usize) -> Vec<LinkId> {
     queues.sort_unstable_by_key(|queue| std::cmp::Reverse(queue.bytes));
     let mut excess = Vec::new();

@@ -1,5 +1,5 @@
-//! The queue of events from the peer sockets to the replica, which runs on the same executor. The replica's event loop
-//! (its shell) drains the queue in every turn.
+//! The queue that carries events from the peer sockets to the replica. The sockets and the replica run on the same
+//! executor. The replica's event loop (`replica_shell`) drains the queue in every turn.
 //!
 //! Each socket has a reader task. The task pushes the data of one read, and does not read again until the event loop
 //! has taken that data. This back-pressure keeps a peer from filling the memory.

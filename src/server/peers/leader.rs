@@ -3,8 +3,8 @@
 //! As in `Learner.connectToLeader`, the leader's addresses are tried until one connects or the time budget ends. A new
 //! leader may need a moment to open its port, so a refused connection is retried after a pause.
 //!
-//! The first pauses are shorter than Apache's, because this server serves no clients until it is connected. Each pause
-//! is twice as long as the previous one, up to a configured maximum. The server gives up after five pauses of the
+//! This server cannot serve clients until it is connected, so it starts with shorter pauses than Apache does. Each
+//! pause is twice as long as the previous one, up to a configured maximum. The server gives up after five pauses of the
 //! maximum length.
 //!
 //! A connection attempt (dial) that was canceled or replaced produces no more events.
@@ -27,8 +27,8 @@ use crate::rt::executor::{sleep, spawn_local};
 use crate::rt::resolver::Resolver;
 use crate::rt::socket::Stream;
 
-/// The number of full-length pauses after which the learner gives up connecting to the leader. The pause between two
-/// attempts grows until it reaches its full length, `dial_pause`.
+/// Limits how long the learner tries to connect to the leader. The pause between two attempts doubles until it reaches
+/// `dial_pause`. After this many pauses of that length, the learner gives up.
 const WHOLE_PAUSES: u32 = 5;
 
 /// The first pause between two attempts to connect. Later pauses double, up to the configured `dial_pause`.

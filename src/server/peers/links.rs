@@ -250,8 +250,9 @@ impl Links {
         }
     }
 
-    /// Closes links if a group of non-voting learners exceeds its shared budget for queued bytes. All servers outside
-    /// the configuration share `strangers_max`. All observers share a budget that equals the limit for a single link.
+    /// Closes links to non-voting learners when their send queues grow too large. The queues of all servers outside the
+    /// configuration may hold `strangers_max` bytes in total. The queues of all observers may hold `link_bytes_max`
+    /// bytes in total, which is also the limit for a single link.
     pub(super) fn limit_queues(&self, rank: impl Fn(LinkId) -> LearnerRank, strangers_max: usize) {
         self.limit_ending(strangers_max);
         let observers_max = self.options.link_bytes_max;

@@ -89,8 +89,10 @@ impl Peers {
         }
     }
 
-    /// The network part of [`Action::Configure`](crate::replica::Action::Configure). A changed quorum port takes effect
-    /// when the replica next opens the port. That is soon enough, because a leader whose address changes steps down.
+    /// Applies a new configuration to the peer connections, for
+    /// [`Action::Configure`](crate::replica::Action::Configure). If this server's quorum port has changed, the new port
+    /// is used only when the replica next starts listening. That is soon enough, because a leader steps down when its
+    /// address changes.
     pub(super) fn configure(&self, committed: Arc<Membership>, last_seen: Option<Arc<Membership>>) {
         self.view.configure(self.my_id, committed, last_seen);
         self.votes.configured();

@@ -1,5 +1,5 @@
-//! The ordered send queue of one connection. It holds packets, streams (snapshots and log ranges), and finally a
-//! request to close the connection.
+//! The ordered send queue of one connection. It holds packets and streams (snapshots and log ranges). Its last entry
+//! may be a request to close the connection.
 //!
 //! All packets that the replica queues in one turn of its event loop are sent with one system call. A writer task is
 //! only needed for streams, and for data that the kernel does not accept at once. The queue is bounded in bytes. A peer
@@ -18,7 +18,7 @@ use crate::rt::socket::Stream;
 use crate::server::learner_stream::{Piece, Start};
 use crate::time::Instant;
 
-/// Queued packets are joined and written with one system call, up to a total of this many bytes.
+/// Limits how many bytes of queued packets are joined into a single write system call.
 const WRITE_BYTES: usize = 1 << 20;
 
 /// Packets up to this size are copied into a common buffer. A larger packet is written separately.

@@ -526,8 +526,9 @@ fn a_server_outside_the_configuration_gets_votes_until_it_is_evicted() {
     });
 }
 
-/// Returns a sender and a function that starts a stream. The stream yields the pieces that are given to the sender. The
-/// function's first call returns `None`, as if too many streams were running. Its second call succeeds.
+/// Returns a sender, and a function that tries to start a stream. The function's first call returns `None`, as if too
+/// many streams were running. Its second call returns the stream, which yields the pieces that the test passes to the
+/// sender.
 fn stream() -> (Sender<Piece>, Start) {
     let (made, pieces) = inbox::channel(2);
     let mut turns = [None, Some(LearnerStream::new(pieces, Rc::default()))].into_iter();

@@ -1,5 +1,5 @@
-//! Tracks which servers this server can connect to, and at which addresses. These are the members of the committed
-//! configuration and of a proposed one. Both can change at run time.
+//! Tracks which peers this server can connect to, and at which addresses. A peer qualifies if it is a member of the
+//! committed configuration or of a proposed configuration. Both configurations can change at run time.
 
 use std::cell::RefCell;
 use std::sync::Arc;

@@ -52,12 +52,13 @@ const BURST_PAUSE: Duration = Duration::from_millis(10);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// How long to wait for a server with a larger id to dial back. Dialing that server again too early would close the
-/// connection that it is opening.
+/// How long this server waits after it has asked a peer with a larger id to dial back. A second request that comes too
+/// early would close the connection that the peer is opening.
 const DIALLED_BACK_PAUSE: Duration = Duration::from_secs(1);
 
-/// The maximum number of concurrent connection attempts (dials) to one peer. An incoming connection from the peer shows
-/// that the peer is reachable. This server then starts a second dial, even if the first has not finished.
+/// The maximum number of concurrent connection attempts (dials) to one peer. A second dial is useful when the peer
+/// connects to this server while the first dial is still pending. The peer is then known to be reachable, so this
+/// server dials again without waiting.
 const DIALS_MAX: usize = 2;
 
 /// The maximum number of connections to the election port that may wait to be accepted.
@@ -98,15 +99,17 @@ struct Peer {
     connection: Option<Rc<Connection>>,
     /// The signal that wakes the task that dials this server, if such a task is running.
     dialler: Option<Rc<Signal>>,
-    /// Each connection attempt (dial) to this peer sets this signal when it ends. Each dial also holds a clone of the
-    /// `Rc`, so the reference count tells how many dials are running. A plain counter would go wrong if the peer were
-    /// removed and added again: old dials would change the new entry's count.
+    /// A signal that is set whenever a dial (connection attempt) to this peer ends. The `Rc` also counts the running
+    /// dials, because each dial holds a clone of it.
+    ///
+    /// A plain counter would go wrong if the peer were removed and added again. Dials from before the removal would
+    /// then decrement the new counter.
     dials: Rc<Signal>,
     /// The addresses from the peer's handshake. They are tried if the configured ones fail.
     announced: Vec<HostPort>,
     is_unreachable_told: bool,
-    /// A sequence number that records when this peer was added. When one of the peers outside the configuration must be
-    /// evicted, the one with the lowest number is chosen.
+    /// A sequence number that shows the order in which the peers were added. When too many peers from outside the
+    /// configuration connect, the oldest of them is evicted. The oldest peer has the lowest number.
     came: u64,
 }
 
@@ -277,8 +280,8 @@ impl Votes {
         loop {
             let (dials, may_dial) = {
                 let mut peers = self.peers.borrow_mut();
-                // End this task if the server `to` was removed. If that server has been added back since, a newer task
-                // connects to it.
+                // End this task if the server `to` was removed. Do so even if the server was added again later, because
+                // a newer task is then responsible for dialing it.
                 let Some(peer) = peers.get_mut(&to).filter(|peer| peer.is_dialled_by(&hurry)) else { return };
                 if peer.connection.is_some() || peer.unsent.is_none() {
                     peer.dialler = None;
@@ -479,8 +482,8 @@ impl Votes {
             peer.unsent = peer.last_sent.clone();
         }
         if peer.unsent.is_none() {
-            // We have no vote to send, but the peer needs a connection to send its own votes. We dial only while we
-            // have an unsent vote, so queue an empty vote.
+            // Queue an empty vote, so that this server connects to the peer. The peer needs a connection to send its
+            // own votes. But this server dials only while it has an unsent vote, and it has no real vote to send.
             peer.unsent = Some(Arc::new([]));
         }
         match &peer.dialler {
@@ -627,8 +630,8 @@ impl Votes {
         Ok(count)
     }
 
-    /// Handles a closed connection. Unless a newer connection has replaced it, dials the peer again, because the last
-    /// vote may have been lost.
+    /// Handles a closed connection by dialing the peer again, because the last vote may have been lost. There is no
+    /// need to dial if a newer connection has already replaced the closed one.
     fn ended(self: &Rc<Self>, id: ServerId, connection: &Rc<Connection>, error: Option<&io::Error>) {
         connection.stream.shutdown();
         if !self.is_current(id, connection) {
@@ -672,8 +675,8 @@ async fn read_hello(stream: &Stream, bytes: &mut Vec<u8>) -> io::Result<Hello> {
 }
 
 impl PeerOptions {
-    /// Builds this server's handshake. It lists several addresses only if `multi_address` is set, because that form
-    /// works only if every server supports it (ZOOKEEPER-3720).
+    /// Builds this server's handshake. The format that lists several addresses works only if every server supports it
+    /// (ZOOKEEPER-3720). That format is therefore used only with `multi_address`.
     fn hello(&self, own: Option<&Member>) -> Hello {
         let addresses = own.into_iter().flat_map(|member| &member.addresses);
         let mut room = HELLO_ADDRESSES_MAX;

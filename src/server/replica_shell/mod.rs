@@ -125,8 +125,9 @@ struct Shell {
     next_log_tick: Instant,
     /// The role that was last published for health checks, and the time at which the next update is due.
     published: (Standing, Instant),
-    /// The replica gets no tick before this instant. After the machine was paused, this delay keeps the replica from
-    /// timing out peers whose heartbeats are still unread.
+    /// The replica gets no tick before this instant. Ticks are suspended briefly when the machine resumes from a pause,
+    /// because heartbeats may still be unread in the sockets. A tick at that point would make the replica time out
+    /// healthy peers.
     quiet_until: Instant,
     drain_timeout: Duration,
     /// The deadline of the shutdown, if one is in progress. The replica stops at this time even if requests are
@@ -275,8 +276,8 @@ impl Shell {
         if self.hangs.look(&self.disk_watch, now.instant) {
             self.output.watch.count_slow_operation();
         }
-        // If the disk is full, the log core checks for free space on each tick. Skip the tick if the log thread is
-        // busy: ticks must never fill its inbox.
+        // The log core needs ticks so that it can check for free space while the disk is full. But ticks must never
+        // fill the log thread's inbox, so send one only if the inbox is empty.
         if self.output.log.is_empty() {
             let _ = self.output.log.try_send(LogCommand::Core(Command::Tick));
         }

@@ -54,8 +54,8 @@ impl ClientPorts {
         Self { my_id: options.my_id, places, doorman }
     }
 
-    /// Looks up this server's client addresses in `membership`. If an address differs from the one in `self.places`,
-    /// updates `self.places`. Returns only the changed addresses, or `None` if there are none.
+    /// Updates this server's client addresses in `self.places` from its entry in `membership`. Returns only the
+    /// addresses that changed, or `None` if none changed.
     fn configured(&mut self, membership: &Membership) -> Option<ClientPlaces> {
         let own = membership.members.get(&self.my_id)?;
         let new = |before: &mut Option<HostPort>, now: &Option<HostPort>| {
@@ -72,9 +72,9 @@ impl ClientPorts {
 impl Output {
     /// Performs all pending actions. If a receiver's inbox is full, the replica waits, which provides back-pressure.
     ///
-    /// This wait cannot deadlock, even if the receiver is itself waiting for space in the replica's inbox. A waiting
-    /// shard keeps draining its own inbox. A waiting log thread does not, but the log thread's inbox is too large ever
-    /// to fill up (`LOG_INBOX_MAX`).
+    /// This wait cannot deadlock, even if the receiver is itself waiting to send to the replica. A shard keeps draining
+    /// its inbox while it waits, so the replica soon gets space. The log thread does not drain its inbox while it
+    /// waits. However, that inbox is so large that it never fills up (`LOG_INBOX_MAX`).
     pub(super) async fn perform(&mut self, replica: &mut Replica) {
         while let Some(action) = replica.poll_action() {
             match action {
@@ -109,8 +109,9 @@ impl Output {
         self.to_wake.drain(..).for_each(|shard| self.shards[shard].wake());
     }
 
-    /// Prepares a message for a shard. If the message answers a four-letter command, adds this event loop's metrics to
-    /// it. If the message carries a new version of the tree, publishes that version's zxid to all shards first.
+    /// Does the work that is needed before a message is sent to a shard. For an answer to a four-letter command, it
+    /// adds this event loop's metrics to the message. For a new version of the tree, it announces the version's zxid to
+    /// all shards.
     fn prepare_for_shard(&mut self, shard: usize, message: &mut ToShard) {
         match message {
             ToShard::Answer(ask, gathered) => {

@@ -145,8 +145,8 @@ impl Stopwatch {
         self.figures.add(Counter::SlowSyncs, 1);
     }
 
-    /// Adds the stopwatch's metrics to `gathered`, which is the answer to `question`. If the question comes from
-    /// `srst`, also resets the metrics.
+    /// Adds the stopwatch's metrics to the answer that is being collected in `gathered`. If `question` comes from the
+    /// `srst` command, the metrics are reset afterwards.
     pub(super) fn add_to(&mut self, question: Question, gathered: &mut Gathered) {
         let expired = gathered.replica.expired_count;
         let mismatches = gathered.replica.ensemble.as_ref().map_or(0, |ensemble| ensemble.digest_mismatches);

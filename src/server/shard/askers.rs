@@ -17,8 +17,9 @@ const ASKERS_MAX: usize = 64;
 
 #[derive(Default)]
 pub(super) struct Askers {
-    /// Runs in progress, by ticket (the number that identifies a run). Each lists its command and the connections that
-    /// wait for its output. All of these connections may have closed since the run began.
+    /// The four-letter commands that are running now. The key is the ticket, a number that identifies the run. The
+    /// value is the command and the connections that wait for its output. A run stays in this map even if all its
+    /// connections have closed.
     begun: BTreeMap<u32, (Word, Vec<ConnectionId>)>,
     /// Connections that wait for the next run of a four-letter command, each with its command.
     waiting: Vec<(Word, ConnectionId)>,
@@ -88,8 +89,8 @@ impl Askers {
         self.begun.remove(&ticket)
     }
 
-    /// Removes a closed connection. If a command is already running for that connection, it keeps running. A client
-    /// therefore cannot start extra runs of the command by reconnecting repeatedly.
+    /// Removes a closed connection, but does not cancel a command that is already running for it. Each command has at
+    /// most one run in progress. If closing ended that run, a client could start extra runs by reconnecting repeatedly.
     pub(super) fn forget(&mut self, connection: ConnectionId) {
         self.waiting.retain(|(_, asker)| *asker != connection);
         self.begun.values_mut().for_each(|(_, askers)| askers.retain(|asker| *asker != connection));

@@ -5,8 +5,8 @@ use std::hash::BuildHasher;
 
 use foldhash::fast::FixedState;
 
-/// A set of changed paths, stored only as hashes. After a hash collision, an unaffected watch seems affected. The only
-/// consequence is a delay for the watch's client.
+/// A set of changed paths, stored only as hashes. A hash collision can make an unchanged path look changed. This is
+/// harmless: it only delays the clients that watch that path.
 pub(super) struct ChangedPaths {
     hasher: FixedState,
     paths: HashSet<u64, FixedState>,

@@ -8,8 +8,8 @@
 //! earlier writes are answered, and then runs the read.
 //!
 //! **Bounds.** The shard stops reading from a connection while its queue holds [`QUEUE_MAX`] requests,
-//! [`QUEUE_PAUSE_BYTES`] bytes or [`WAITING_READS_MAX`] reads. It closes the connection at [`OUT_MAX_BYTES`] of unsent
-//! output. Only watch events and the responses to queued reads can reach that limit.
+//! [`QUEUE_PAUSE_BYTES`] bytes or [`WAITING_READS_MAX`] reads. It closes the connection if the unsent output exceeds
+//! [`OUT_MAX_BYTES`]. Only watch events and the responses to queued reads can make the output that large.
 //!
 //! **Slow readers.** If a client does not read its responses, [`BackPressure`] decides when the shard stops executing
 //! its requests.
@@ -50,7 +50,7 @@ const QUEUE_MAX: usize = 4096;
 /// Capacity that an empty request queue may keep.
 const QUEUE_KEEP: usize = 64;
 
-/// When a connection releases unused memory, its empty output buffer is freed only if its capacity exceeds this limit.
+/// The capacity that an empty output buffer may keep. `trim` frees a larger one.
 const OUT_KEEP_BYTES: usize = 4096;
 
 /// The largest output buffer that is kept after its contents were sent. A client that pipelines requests refills the
@@ -60,9 +60,10 @@ pub(super) const OUT_REUSE_BYTES: usize = 64 << 10;
 /// bytes.
 pub(super) const QUEUE_PAUSE_BYTES: usize = 4 << 20;
 
-/// The shard stops reading from a connection that has this many queued read requests. This limits the memory for their
-/// responses, each of which can hold a znode of the maximum size. When a write completes, the shard answers all reads
-/// queued after it at once, even if the client does not read its responses.
+/// The shard stops reading from a connection that has this many queued read requests. Reads are queued while they wait
+/// for an earlier write. When that write completes, the shard answers them all at once, even if the client is not
+/// reading its responses. Each response can hold a znode of the maximum size, so this limit bounds the memory that they
+/// need.
 ///
 /// Reads that may take a long time ([`read::is_long`]) are never queued: see [`Connection::waits_with_long_read`].
 pub(super) const WAITING_READS_MAX: usize = 64;
@@ -125,8 +126,8 @@ impl Queued {
         if let Self::Write { op: OpCode::MULTI, len, .. } = self { Some(*len) } else { None }
     }
 
-    /// Whether the request needs a response from the replica. Other queued requests wait only for the requests before
-    /// them.
+    /// Whether the request waits for a response from the replica, as a write or a sync does. Any other request is
+    /// queued only because earlier requests are still unanswered.
     pub(super) fn is_write(&self) -> bool {
         matches!(self, Self::Write { .. })
     }
@@ -192,10 +193,11 @@ pub(super) struct Connection {
     pub(super) waits_for_room: bool,
     /// Whether reading is paused until the shard has fired all [postponed](super::postponed) changes.
     pub(super) is_postponed: bool,
-    /// Whether the next request is a slow read that must wait for earlier writes. If so, the shard takes no more
-    /// requests from this connection until those writes are answered. The slow read is not put in `queue`. When writes
-    /// complete, the shard runs the queued reads of all connections without yielding, so a slow read among them would
-    /// block the shard.
+    /// Whether the next request is a slow read that must wait for this connection's earlier writes. If so, the shard
+    /// pauses the connection until those writes are answered.
+    ///
+    /// An ordinary read would wait in `queue` instead. But when writes complete, the shard runs the queued reads of all
+    /// connections without yielding. A slow read among them would block the shard.
     pub(super) waits_with_long_read: bool,
     /// This connection's contribution to [`Load::held`].
     held: usize,
@@ -208,7 +210,7 @@ pub(super) struct Connection {
     unfreed: usize,
     /// The number of bytes that were in the socket's receive buffer when [`Connection::has_unread_news`] last checked.
     unread: usize,
-    /// Output that must be sent before `out`. It is used when a large batch fires many watches.
+    /// Output that must be sent before `out`. When a large batch fires many watches, their events are queued here.
     pub(super) deferred: Option<Box<Deferred>>,
     /// Frames to send.
     pub(super) out: Vec<u8>,
@@ -297,8 +299,9 @@ impl Connection {
         }
     }
 
-    /// Whether reading is paused for a reason on the server's side. For example, too many requests are waiting for the
-    /// disk, or the connection is held until the postponed changes have fired.
+    /// Whether reading from this connection is paused because the server has a backlog. For example, too many requests
+    /// may be waiting for the disk. Or the shard may still be firing the watches of a large batch that affects this
+    /// connection.
     pub(super) fn waits_for_disk(&self) -> bool {
         self.waits_for_room
             || self.is_postponed
@@ -346,9 +349,9 @@ impl Connection {
         }
     }
 
-    /// Whether the client counts as alive while its request waits for the server's lease to be renewed. Some clients do
-    /// not ping while they wait for a response, so silence is tolerated for one session timeout. After that, the client
-    /// counts as alive only if new data arrives. Without this limit, a dead client would keep its session and its
+    /// Whether to treat the client as alive while its request waits for the server to renew its lease. Some clients do
+    /// not ping while they wait for a response, so the server tolerates silence for one session timeout. After that,
+    /// the client counts as alive only if it sends new data. Otherwise a dead client would keep its session and its
     /// locks.
     pub(super) fn is_alive_while_held(&mut self, now: Instant) -> bool {
         let timeout_ms = u128::from(self.timeout_ms.unsigned_abs());
@@ -368,8 +371,9 @@ impl Connection {
         is_new.then_some(ShardItem::Heard { connection: self.id, session: self.session, at: self.heard })
     }
 
-    /// The requests that are not answered yet, in arrival order. The first one is normally a write, because other
-    /// requests are only queued when they have to wait for a write. It can be a read while `is_postponed` is set.
+    /// The unanswered requests, in arrival order. The first one is normally a write, because a read is queued only to
+    /// wait for an earlier write. The exception is a connection that waits for postponed changes to fire
+    /// (`is_postponed`). Its queue can start with a read.
     pub(super) fn queue(&self) -> &VecDeque<Queued> {
         &self.queue
     }
@@ -484,9 +488,9 @@ impl Connection {
         if let Some(tls) = &mut self.tls {
             tls.forget();
         }
-        // From now on, the writer task's data no longer counts against the shard's memory limit. The task drops that
-        // data when it next runs, because the socket is shut down below. If the data were counted until then, the shard
-        // could exceed the limit and close other connections.
+        // Stop counting the writer task's unsent data against the shard's memory limit. That data is about to be freed:
+        // the socket is shut down below, so the task drops the data when it next runs. If the data still counted, the
+        // shard could exceed its limit and close other connections needlessly.
         self.in_writer = 0;
         self.unfreed += self.read_ahead;
         self.load.unfreed.update(|bytes| bytes + self.read_ahead);

@@ -1,10 +1,12 @@
 //! Connection output that refers to shared watch events instead of holding copies of them.
 //!
-//! One batch can cause millions of events, because each of its changes can have many watchers. So a large fan-out
-//! encodes each event once, into a [`Block`] that the watchers share. Each watcher records only which events it gets.
-//! When its socket is ready, the watcher checks the ACLs of these events and copies the events, a slice at a time. An
-//! event's position in the connection's output is fixed when the watcher records it, so later responses never overtake
-//! it.
+//! Sharing is needed because one batch can cause millions of events: each of its changes can have many watchers. For
+//! such a batch, the shard encodes each event only once, into a shared [`Block`]. Each watching connection records only
+//! which events of the block it gets. When its socket is ready, the connection checks the ACLs of these events and
+//! copies them, a slice at a time.
+//!
+//! Later responses never overtake these events, because recording an event already fixes its position in the
+//! connection's output.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -21,12 +23,12 @@ use crate::wire::watch_event::put_event_frame;
 use super::LENGTH_FIELD_LEN;
 use super::load::Load;
 
-/// The approximate number of bytes of events that a connection may process between two yields. Events that an ACL hides
-/// from the client count too.
+/// Roughly how many bytes of watch events a connection's task processes before it yields. This includes events that the
+/// task skips because an ACL hides them from the client.
 const SLICE_BYTES: usize = 16 << 10;
 
-/// The approximate limit on ACL lookups that a connection's task makes before it yields. One ACL check counts as one
-/// lookup per client identity.
+/// A connection's task yields after about this many ACL lookups. Checking one ACL costs one lookup for each identity
+/// that the client has.
 const SLICE_LOOKUPS: usize = 64;
 
 /// The encoded events of one burst (a group of changes whose watches fire together). The block counts once towards the
@@ -89,8 +91,8 @@ enum Piece {
     Shared(Rc<Block>, Events),
 }
 
-/// The number and total size of the events that a connection has copied between two yields. The size excludes the
-/// frames' length prefixes.
+/// Counts the watch events that a connection's task has copied to its output since it last yielded. `bytes` is their
+/// total size, without the length prefix of each frame.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Copied {
     pub(super) events: u64,
@@ -136,8 +138,9 @@ impl Slice<'_> {
     }
 }
 
-/// The output that a connection must send before its `out` buffer. It is a queue of at least one piece. Each piece
-/// holds either the connection's own bytes or a reference to shared events.
+/// Queued output of a connection, which must be sent before the connection's `out` buffer. The queue consists of pieces
+/// and is never empty. A piece is either plain bytes for this connection, or a reference to watch events that several
+/// connections share.
 #[derive(Debug)]
 pub(super) struct Deferred {
     /// The next bytes to send.
@@ -151,14 +154,17 @@ pub(super) struct Deferred {
 }
 
 impl Deferred {
-    /// Whether the shared event blocks that this output refers to are larger in total than one slice (`SLICE_BYTES`).
+    /// Whether copying this output's shared events may take more than one slice. This is the case if the blocks that
+    /// hold these events exceed `SLICE_BYTES` in total.
     pub(super) const fn is_long(&self) -> bool {
         self.pinned > SLICE_BYTES
     }
 
-    /// Appends the selected `events` of `block` to a connection's output, without copying them. `deferred` is sent
-    /// before `out`, so any bytes in `out` are first moved into `deferred` to keep the order. Returns the number of
-    /// bytes of memory that this call adds to the output.
+    /// Appends the selected `events` of `block` to a connection's output, without copying them. Returns how many bytes
+    /// of memory this adds to the output.
+    ///
+    /// The events go into `deferred`, which the connection sends before `out`. They must not overtake the bytes that
+    /// are already in `out`, so this function first moves those bytes into `deferred`.
     pub(super) fn push(
         deferred: &mut Option<Box<Self>>,
         out: &mut Vec<u8>,
@@ -177,8 +183,8 @@ impl Deferred {
         size_of::<Piece>()
     }
 
-    /// Refills `ready` with the next slice of output from `pieces`. Does nothing unless `ready` is empty. The refill
-    /// can leave `ready` empty, if the ACLs hide all events of the slice from the client.
+    /// When `ready` is empty, refills it with the next slice of output from `pieces`. `ready` can still be empty
+    /// afterwards, because the ACLs may hide all events in that slice from the client.
     ///
     /// Once `pieces` is empty, this function moves all remaining output to `out` and sets `deferred` to `None`.
     pub(super) fn advance(
@@ -323,8 +329,8 @@ mod tests {
             Deferred::push(&mut deferred, &mut out, &Block::new(changes, load.clone()), Events::MAX);
             drain(deferred, out, identities)
         };
-        // Each ACL check costs one lookup per identity, whether it passes or fails. With this many identities, four
-        // checks use up the lookups of one slice.
+        // Choose the number of identities so that exactly four ACL checks fit in one slice. A slice allows
+        // `SLICE_LOOKUPS` lookups. Each check costs one lookup per identity, whether the check passes or fails.
         let identities: Vec<_> = (0..SLICE_LOOKUPS / 4).map(user).collect();
         let (sent, slices) = drained(&Vec::from_iter(&changes), &identities);
         assert!(sent == Vec::from_iter(changes[..identities.len()].iter().flat_map(frame)));

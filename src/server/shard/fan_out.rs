@@ -1,9 +1,11 @@
 //! Passes watch events to their watchers.
 //!
-//! Normally the shard looks up the watchers of each change and copies the event to each of them. But one batch can
-//! produce millions of copies. So once a turn has reached a limit on this work, the remaining changes of the batch fire
-//! in groups, called [bursts](Burst). The events of a burst are encoded once and [shared](super::deferred) by its
-//! watchers. The shard then visits each watcher only once per burst. The watcher's own task copies its events later.
+//! Normally the shard looks up the watchers of each change and copies the event to each watcher. For one batch, this
+//! can mean millions of copies, so the shard limits this work in each turn.
+//!
+//! After the limit is reached, the remaining changes of the batch fire in groups, called [bursts](Burst). The shard
+//! encodes the events of a burst once, in a [shared](super::deferred) block, and visits each watcher only once per
+//! burst. Each watcher's own task later copies its events from that block.
 
 use crate::admin::figures::{Counter, Measure};
 use crate::pipeline::{self, Hearers};
@@ -16,32 +18,36 @@ use super::connection::Stage;
 use super::deferred::{Block, Deferred};
 use super::{LENGTH_FIELD_LEN, State};
 
-/// Until the turn has produced this many bytes, each watcher gets its own copy of an event. After that, watchers share
-/// their events. Copying this many bytes takes about 3 ms.
+/// Limits how many bytes the shard copies for watch events in one turn. Until the turn's output reaches this size, each
+/// watcher gets its own copy of an event. After that, the shard encodes each event once, and the watchers share it.
+/// Copying this many bytes takes about 3 ms.
 const COPIED_BYTES_MAX: usize = 512 << 10;
 
-/// The maximum number of watches that a turn may visit while it fires changes one by one. After that, the remaining
-/// changes fire in bursts. This limit is needed in addition to `COPIED_BYTES_MAX`, because visiting a watch takes time
-/// even if it produces no event.
+/// Once a turn has visited this many watches, the remaining changes fire in bursts instead of one by one.
+/// `COPIED_BYTES_MAX` alone would not limit the work, because visiting a watch takes time even if it produces no event.
 const STEPS_MAX: usize = 16 << 10;
 
 /// The size of an event's frame without its path.
 const EVENT_BYTES: usize = 32;
 
-/// A burst stops collecting changes and fires when their paths total this many bytes. The limit is needed because the
-/// whole burst stays in memory as long as any watcher still has to copy one of its events.
+/// Limits the size of a burst, measured as the total length of its changed paths in bytes. A burst fires when it
+/// reaches this size. Without a limit, a burst could hold much memory, because it is freed only after every watcher has
+/// copied its events.
 const BURST_BYTES_MAX: usize = 256 << 10;
 
-/// The watch events of one batch. Some events may be held back and then fired together, as a burst. These events must
-/// stay in order with responses and with changes to the watches. So call [`State::tell_pending`] before adding a
-/// response to a connection, and [`State::fire_pending`] before setting or removing any watch.
+/// The state for firing the watch events of one batch. Some events may be held back, so that they can fire together as
+/// a burst.
+///
+/// Callers must flush those events in two cases, to keep the order correct. Before adding a response to a connection,
+/// call [`State::tell_pending`], so that the response does not overtake the events. Before setting or removing any
+/// watch, call [`State::fire_pending`], so that the events still reach the right watchers.
 pub(super) struct FanOut<'c> {
     pub(super) allowance: Allowance,
     hearers: Hearers,
     /// The watchers of the current change. The list is reused to avoid allocations.
     hearing: Vec<Watcher>,
-    /// The changes that will fire together in the next burst. At first this is `None`, and changes fire one by one.
-    /// Bursts begin when that would take too much work in one turn, or when `use_bursts` is called.
+    /// The changes that will fire together in the next burst. This is `None` while changes still fire one by one. The
+    /// shard switches to bursts when the turn reaches its work limit, or when `use_bursts` is called.
     pending: Option<Box<Pending<'c>>>,
 }
 
@@ -67,8 +73,8 @@ impl FanOut<'_> {
         Self { allowance, hearers: Hearers::default(), hearing: Vec::new(), pending: None }
     }
 
-    /// Makes all further changes fire their watches in bursts. By default, bursts start only after the turn reaches its
-    /// limit for firing changes one by one.
+    /// From now on, fires watches in bursts. Without this call, changes fire their watches one by one until the turn
+    /// reaches its work limit.
     pub(super) fn use_bursts(&mut self) {
         self.pending.get_or_insert_default();
     }
@@ -128,8 +134,9 @@ impl State {
     #[inline]
     pub(super) fn tell_pending(&mut self, options: &ShardOptions, fan_out: &mut FanOut<'_>, watcher: Watcher) {
         let Some(pending) = &mut fan_out.pending else { return };
-        // Each watcher that is served here gets its own copy of the events. Once the total size of these copies exceeds
-        // the limit, stop serving single watchers and fire the whole burst for all of them.
+        // This function gives the watcher its own copy of the events, which gets expensive with many watchers. So once
+        // these copies exceed the size limit, fire the burst for all watchers instead. The watchers can then share the
+        // events.
         if pending.taken_bytes > COPIED_BYTES_MAX {
             return self.fire_pending(options, fan_out);
         }
@@ -148,8 +155,9 @@ impl State {
         for (at, change) in pending.changes.iter().enumerate() {
             self.count_watchers(change, fired.count(at));
         }
-        // A watcher that shares none of its events with other watchers gets copies of them. A reference to the shared
-        // block would keep all events of that block in memory.
+        // A watcher that has no event in common with other watchers gets copies of its events. All other watchers get a
+        // reference to one shared block of events. A reference keeps the whole block in memory, so it pays off only for
+        // shared events.
         let shared = fired.shared();
         for (watcher, events) in fired.watchers.extract_if(.., |(_, events)| *events & shared == 0) {
             positions(events).for_each(|at| self.tell(options, pending.changes[at], watcher, &mut fan_out.hearers));
@@ -177,8 +185,8 @@ impl State {
         self.count_sent(watcher.0);
     }
 
-    /// Encodes the events of `changes` once, into a shared block. Then queues for each watcher the events that are in
-    /// its bit set.
+    /// Queues the events of `changes` for their watchers. The events are encoded only once, into a block that all
+    /// watchers share. Each entry of `watchers` has a bit set that says which of these events the watcher gets.
     #[inline(never)]
     fn share(&mut self, changes: &[&Change], watchers: &[(Watcher, Events)]) {
         if watchers.is_empty() {

@@ -1,9 +1,9 @@
 //! Answers four-letter commands. A shard answers at once if it has the data. Otherwise it asks the replica, which
 //! collects the data from every shard.
 //!
-//! Output that is long or needs file access is built on a helper thread, so that it does not delay the shard's clients.
-//! Requests for the same command that arrive meanwhile wait until the helper finishes. They then share one new run of
-//! the command (see [`super::askers`]).
+//! A helper thread builds output that is long or needs file access, so that the shard's clients are not delayed. While
+//! the helper runs a command, further requests for that command wait. When the helper finishes, the command runs once
+//! more, and all waiting requests get that output (see [`super::askers`]).
 
 use std::rc::Rc;
 use std::sync::atomic::Ordering;

@@ -6,12 +6,13 @@
 //! order in which the clients' messages arrived. On a busy shard the time slice is longer, so that handshakes get about
 //! a fifth of the core.
 //!
-//! The time slice is measured in elapsed time, not in steps. A client that sends its messages byte by byte causes many
-//! steps, but hardly any work.
+//! A time slice ends after a certain time, not after a certain number of steps. Steps are a poor measure of work. For
+//! example, a client that sends its messages byte by byte causes many steps, but hardly any work.
 //!
-//! An idle client does not delay the others, but it counts towards `outstandingHandshake.limit`. When the limit is
-//! reached, a new client evicts the client that has kept the server waiting longest for a complete message. Partial
-//! messages do not reset the waiting time.
+//! A client that stalls in its handshake does not delay the others, but it counts towards `outstandingHandshake.limit`.
+//! At that limit, the server can evict a stalled client to make room for a new one. It evicts the client that has been
+//! stalled the longest. A client counts as stalled until it has sent a complete message; a partial message is not
+//! enough.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -26,7 +27,7 @@ use crate::rt::executor::{spawn_local, yield_now};
 use crate::rt::socket::Stream;
 use crate::time::Instant;
 
-/// A client's handshake can be evicted once the server has waited this long for one of its messages. The value is
+/// How long the server must have waited for a client's handshake message before it may evict that client. This is
 /// longer than any network round trip.
 const MESSAGE_MAX: Duration = Duration::from_secs(1);
 
@@ -37,8 +38,8 @@ const WORK_MIN: Duration = Duration::from_micros(200);
 /// Maximum time slice for handshake steps. All other tasks wait during a slice, so it adds to their latency.
 const WORK_MAX: Duration = Duration::from_millis(4);
 
-/// The ratio of time for other tasks to time for TLS handshakes on a busy shard. If handshakes got a smaller share,
-/// clients that fail over to a busy shard would time out.
+/// The ratio between the time for other tasks and the time for TLS handshakes on a busy shard. With a larger ratio,
+/// handshakes would be too slow: clients that fail over to a busy shard would time out.
 const TIME_OF_OTHERS: u32 = 4;
 
 #[derive(Default)]

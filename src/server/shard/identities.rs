@@ -14,9 +14,8 @@ const BYTES_MAX: usize = 128 << 10;
 // The leader must accept all identities that a learner forwards.
 const _: () = assert!(BYTES_MAX <= quorum::IDENTITIES_BYTES_MAX);
 
-/// The error when a connection has too many identities. Either their size would exceed [`BYTES_MAX`], or there would be
-/// more of them than a forwarded request may carry. The limit on their number is enforced by leaders that run an
-/// earlier release.
+/// The error when a connection has too many identities. Their total size must not exceed [`BYTES_MAX`]. Their number is
+/// limited too, because a leader of an earlier release disconnects a learner that forwards too many.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct TooMany {
     /// Whether this is the connection's first rejection. Only the first is logged, because a client may retry forever.

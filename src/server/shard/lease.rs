@@ -1,7 +1,8 @@
-//! A member of an ensemble answers its clients only while its lease lasts ([`Replica::serves_until`]). The reason is
-//! that a member that was suspended or partitioned does not know whether its clients' sessions are still alive. Every
-//! shard has a copy of the lease. It checks the copy once per batch of requests and once per batch of published
-//! answers. Without a lease, requests and answers stay in their buffers.
+//! A member of an ensemble answers its clients only while its lease lasts ([`Replica::serves_until`]). The lease is
+//! needed because a suspended or partitioned member does not know whether its clients' sessions are still alive.
+//!
+//! Every shard has a copy of the lease. The shard checks that copy once per batch of client requests, and once per
+//! batch of answers from the replica. While the member has no lease, requests and answers stay in their buffers.
 //!
 //! [`Replica::serves_until`]: crate::replica::Replica::serves_until
 
@@ -26,9 +27,9 @@ pub(in crate::server) struct Lease {
 }
 
 impl Lease {
-    /// Extends the lease, and returns whether the shards must be woken. Before calling this, the replica must send the
-    /// messages that it has queued for the shards. This lets a shard process those messages, such as session closures,
-    /// before it uses the new lease.
+    /// Extends the lease, and returns whether the shards must be woken. The replica must send its queued messages to
+    /// the shards before it calls this function. A shard can then process those messages before it uses the new lease.
+    /// For example, the shard must first learn which sessions were closed.
     pub(in crate::server) fn grant(&self, until: Instant) -> bool {
         self.until.store(until.0, Ordering::SeqCst);
         self.is_awaited.load(Ordering::SeqCst) && self.is_awaited.swap(false, Ordering::SeqCst)

@@ -52,9 +52,9 @@ impl Load {
         self.held.get() > self.held_max && self.held_by_all.load(Ordering::Relaxed) > self.held_by_all_max
     }
 
-    /// Whether the shard may read more requests into the buffer of a connection whose processing is paused. Reading
-    /// stops at half of the shard's memory limit, so that these buffered requests never force the shard to close a
-    /// connection.
+    /// Whether the shard may keep reading and buffering requests for a connection whose requests are paused. A shard
+    /// that exceeds its memory limit may have to close connections. Reading ahead must never cause that, so it stops at
+    /// half of the limit.
     pub(super) fn allows_reading_ahead(&self) -> bool {
         self.held.get() < self.held_max / 2
     }
@@ -90,8 +90,8 @@ impl Load {
     /// Updates the totals after a connection's backlog has changed from `before` bytes to `now` bytes.
     pub(super) fn book(&self, before: usize, now: usize) {
         self.held.update(|bytes| bytes - before + now);
-        // If the backlog shrank, `wrapping_sub` yields a negative difference in two's complement, so adding it lowers
-        // the total. The total itself may wrap around, but only briefly.
+        // This addition also works if the backlog shrank. `wrapping_sub` then yields a negative difference in two's
+        // complement, so adding it lowers the total.
         self.held_by_all.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
 }

@@ -10,10 +10,12 @@
 //! Output is batched per turn. The writes of all connections go to the replica in one message, and each connection's
 //! responses are sent with one system call.
 //!
-//! **Consistency across shards.** A client that has seen a write may notify a client on another shard, which must then
-//! see the write too. So the shards share the zxid of the newest version that any of them may have shown to a client
-//! ([`SharedCounts::newest`]). No shard reads from an older version. A lagging shard processes the replica's messages
-//! before it answers requests ([`Shard::catch_up`]).
+//! **Consistency across shards.** Once one client has seen a write, the clients of all other shards must see it too.
+//! The first client might tell them about the write. So the shards share one zxid ([`SharedCounts::newest`]). It
+//! identifies the newest version that any shard may have shown to a client.
+//!
+//! No shard reads from an older version. A shard that lags first processes the replica's messages, and only then
+//! answers requests ([`Shard::catch_up`]).
 
 mod ahead;
 mod askers;
@@ -109,9 +111,9 @@ const INBOX_TAKE_MAX: usize = 256;
 /// resumes when the batch is sent.
 const OUTGOING_PAUSE_BYTES: usize = 16 << 20;
 
-/// How many connections may copy a slice of [shared events](deferred) between two polls for I/O. A client's write needs
-/// several polls to complete. Without this limit, each of these polls would wait until every watcher had copied a
-/// slice.
+/// Limits how many connections may copy [shared events](deferred) before the shard polls for I/O again. Each connection
+/// copies one slice of its events at a time. Without this limit, every poll would wait until all watchers had copied a
+/// slice. That would delay other clients' writes, because each write needs several polls to complete.
 const COPIERS_MAX: usize = 16;
 
 /// A message to a shard.
@@ -217,8 +219,9 @@ pub(super) struct Shard {
     inbox: RefCell<Inbox>,
     /// TLS handshakes in progress.
     handshakes: Rc<Handshakes>,
-    /// Limits how many writer tasks copy shared watch events between two polls for I/O. A task holds one of the
-    /// [`COPIERS_MAX`] permits while it yields between two slices of events.
+    /// Keeps the copying of shared watch events from delaying I/O. Before a writer task copies its next slice of
+    /// events, it takes one of the [`COPIERS_MAX`] permits and yields. So only that many tasks copy a slice between two
+    /// polls for I/O.
     copiers: Semaphore,
 }
 
@@ -243,8 +246,9 @@ struct State {
     watches: WatchTable,
     /// Changes that `version` contains, but whose watches have not all fired.
     postponed: Option<Box<Postponed>>,
-    /// Whether the task that fires the postponed changes is running. The task yields once more after `postponed` has
-    /// become `None`. The shard postpones no changes during that yield.
+    /// Whether the task that fires the watches of the postponed changes is running. After the last change, the task
+    /// yields once more, so that the connections that waited for those changes can run. During that yield, this flag
+    /// stays set and keeps the shard from postponing new changes.
     has_slice_task: bool,
     connections: Slots<Connection>,
     /// The next batch for the replica.
@@ -367,8 +371,9 @@ impl Shard {
         }
     }
 
-    /// Processes the replica's messages until this shard has the newest version that any shard had when the call began.
-    /// Call this function between reading requests and answering them. Returns whether it had to wait.
+    /// Waits until this shard has caught up with the other shards, and processes the replica's messages meanwhile. The
+    /// goal is the newest version that any shard has at the start of the call. Call this function after reading
+    /// requests and before answering them. Returns whether it had to wait.
     async fn catch_up(self: &Rc<Self>) -> bool {
         if !self.is_behind() {
             return false;
@@ -383,8 +388,8 @@ impl Shard {
         }
         let caught_up = poll_fn(|cx| {
             let state = &mut *self.state.borrow_mut();
-            // A role change can lower `newest` during the wait. No shard then serves the version `goal` any longer, so
-            // it is enough to reach the new value of `newest`.
+            // Wait for `goal` or `newest`, whichever is lower. A role change during the wait can lower `newest` below
+            // `goal`. No shard serves the version `goal` after that, so this shard need not reach it.
             if state.is_stopping || state.version.zxid().0 >= goal.min(self.shared.newest.load(Ordering::SeqCst)) {
                 return Poll::Ready(());
             }
@@ -665,8 +670,8 @@ impl State {
         }
     }
 
-    /// Closes each connection whose session moved to another server at least `patience` ago. Such a connection is only
-    /// still open if its client has sent nothing since the move.
+    /// Closes idle connections whose session moved to another server at least `patience` ago. A connection that is not
+    /// idle needs no such timeout, because its first request after the move closes it.
     fn close_left(&mut self, now: Instant, patience: Duration) {
         for (_, connection) in self.connections.iter_mut() {
             if matches!(connection.stage, Stage::Left(since) if now.since(since) >= patience) {
@@ -681,8 +686,8 @@ impl State {
         let (connections, dirty) = (&mut self.connections, &mut self.dirty);
         let connection = connections.get_mut(id.slot).filter(|connection| connection.id == id);
         let Some(connection) = connection.filter(|connection| connection.stage != Stage::Ending) else { return };
-        // While its lease is expired (`is_silent`), the shard must not send responses. Normally it holds them back.
-        // Here the connection is being closed, so discard its responses instead of holding them.
+        // A shard whose lease has expired (`is_silent`) must not send responses, and normally holds them back. This
+        // connection is closing, so the shard discards its responses instead.
         if self.is_silent || connection.is_writing || !connection.has_unsent() {
             return connection.give_up();
         }
@@ -721,7 +726,8 @@ impl State {
                     // Count the client as alive: its pings stay unread while the shard waits for the disk or the lease.
                     connection.heard = now;
                 } else if connection.back_pressure().has_unread_heartbeat(|| connection.has_unread_news()) {
-                    // Count the client as alive: its input is unread due to back-pressure, but new data has arrived.
+                    // Count the client as alive. Back-pressure keeps the shard from reading its requests, but new data
+                    // has arrived on its socket.
                     connection.heard = now;
                 }
                 items.extend(connection.unheard());
@@ -736,14 +742,13 @@ impl State {
         !self.waiting_for_send.is_empty() || !self.waiting_for_version.is_empty()
     }
 
-    /// Closes connections that have been silent for too long. Without a session, the limit is `patience`. With a
-    /// session, it is the session timeout plus `patience`.
+    /// Closes connections that have been silent for too long. A connection without a session may be silent for
+    /// `patience`. A connection with a session may be silent for the session timeout plus `patience`.
     ///
-    /// In the second case the session must still be alive, because the replica would have closed the connection if the
-    /// session had expired. A live session with a silent connection means that the client has moved to another server,
-    /// and that this server never saw it disconnect. Without this check, the old connection would stay open forever and
-    /// count towards `maxClientCnxns`. The replica is not notified of the close, so the session continues on the other
-    /// server.
+    /// A connection with a session needs this limit because its client may move to another server without a visible
+    /// disconnect. The replica closes a connection when its session expires, but this session stays alive on the other
+    /// server. The old connection would therefore stay open forever and count towards `maxClientCnxns`. This function
+    /// closes the connection without notifying the replica, so the session continues.
     fn close_silent(&mut self, now: Instant, patience: Duration) {
         for (_, connection) in self.connections.iter_mut() {
             let session_timeout = Duration::from_millis(u64::from(connection.timeout_ms.unsigned_abs()));

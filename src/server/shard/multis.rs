@@ -1,9 +1,11 @@
 //! Limits the amount of `multi` work that a shard passes to the replica at once.
 //!
-//! The replica handles writes in order, and a 1 MB `multi` takes about 30 ms. Without a limit, other clients would wait
-//! for every `multi` that arrived before their own requests. So a shard has only about [`IN_FLIGHT_MAX`] bytes of
-//! multis in flight. Further multis wait in a queue until earlier ones are answered. Writes other than `multi` never
-//! wait, and neither do small multis that are not pipelined.
+//! Large multis must not delay other clients for long. The replica handles writes in order, and a 1 MB `multi` takes
+//! about 30 ms. Without a limit, a write would wait for every `multi` that arrived before it.
+//!
+//! A shard therefore has only about [`IN_FLIGHT_MAX`] bytes of multis in flight. It queues further multis until earlier
+//! ones are answered. Other kinds of writes bypass this queue. So does a small `multi` that is its connection's only
+//! unanswered request.
 
 use std::collections::VecDeque;
 
@@ -63,21 +65,22 @@ impl Multis {
 }
 
 impl State {
-    /// Stops counting the multis of closed connections towards the in-flight limit. The replica still has to process
-    /// these multis, so the shard calls this only at the next published batch or tick. If it did so as soon as a
-    /// connection closes, clients could bypass the limit by disconnecting.
+    /// Stops counting the multis of closed connections towards the in-flight limit. The shard delays this call until
+    /// the next published batch or tick, because the replica still has to process these multis. Without the delay,
+    /// clients could bypass the limit by disconnecting.
     pub(super) fn release_abandoned_multis(&mut self) {
         self.load.multi_bytes.update(|bytes| bytes - self.load.abandoned_multi_bytes.take());
     }
 
-    /// Resumes the connections whose `multi` is waiting, in queue order, until the limit on multis in flight is
-    /// reached.
+    /// Resumes the connections that are waiting to forward a `multi`, in queue order. It stops when the multis in
+    /// flight reach their size limit.
     pub(super) fn admit_multis(&mut self) {
         let Self { multis, connections, load, .. } = self;
         if multis.line.is_empty() && multis.admitted.is_empty() {
             return;
         }
-        // Remove paused and closing connections from `admitted`. Otherwise a client that does not read its responses
+        // Each connection in `admitted` reserves part of the in-flight limit until it forwards its `multi`. Remove
+        // paused and closing connections, which cannot do that now. Otherwise a client that does not read its responses
         // could block all waiting multis.
         let can_run = |own: &Connection| own.stage == Stage::Open && !own.is_paused();
         multis.admitted.retain(|(id, _)| connections.get_mut(id.slot).is_some_and(|own| own.id == *id && can_run(own)));

@@ -11,14 +11,15 @@
 //! - Its next request sets a watch on a changed path. The earlier change must not trigger that watch.
 //! - It waits for the response to a large `multi`. The shard delays that response on purpose, to slow down the client
 //!   that causes the work.
-//! - Its next request is `setWatches`, or it has too many watches to check them all ([`LOOKUPS_MAX`]).
+//! - Its next request is `setWatches`. Or the connection has more watches than the shard has time to check
+//!   ([`LOOKUPS_MAX`]), so the shard assumes that it is affected.
 //!
 //! An affected connection is *held*: the shard starts none of its new requests until all postponed changes have fired.
 //! The connection still gets responses to its earlier writes and queued reads. The slices produce these responses in
 //! the same order as if nothing had been postponed.
 //!
-//! Postponing hides a burst of work, but it cannot hide a lasting overload. Two rules limit the memory of postponed
-//! batches and the wait of held connections:
+//! Postponing helps with a short burst of work, but not with a lasting overload. Under overload, postponed batches
+//! would use ever more memory, and held connections would wait ever longer. Two rules prevent this:
 //!
 //! - Once later batches have added a certain amount, the shard fires one postponed change for each new one. The backlog
 //!   then stops growing ([`Shard::slow_down`]).
@@ -48,20 +49,20 @@ use crate::wire::header::RequestHeader;
 use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
 
-/// A change adds 1 to the size of the backlog, plus 1 for every `CHANGE_BYTES` bytes of its data. The data counts
-/// because it stays in memory until the change has fired its watches.
+/// The backlog is measured in changes, and every `CHANGE_BYTES` bytes of znode data count as one extra change. The data
+/// counts because it stays in memory until its change has fired the watches.
 const CHANGE_BYTES: usize = 1024;
 
 /// The maximum number of changes in one slice. Even a change without watchers takes some time.
 const SLICE_CHANGES: usize = 16 << 10;
 
-/// How many watches the shard may compare with the changed paths after each slice or new batch. These comparisons take
-/// about 2 ms. Once this budget is used up, a connection with more than [`FREE_LOOKUPS`] watches is assumed to be
-/// affected.
+/// Limits the work of finding the affected connections. To check a connection, the shard looks up each of its watches
+/// in the changed paths. The shard may do this many lookups (about 2 ms) after each slice or new batch. After that, it
+/// treats every unchecked connection with more than [`FREE_LOOKUPS`] watches as affected.
 const LOOKUPS_MAX: usize = 16 << 10;
 
-/// The number of watches per connection that do not count towards [`LOOKUPS_MAX`]. So the shard always checks a client
-/// that has few watches.
+/// The shard checks this many watches of each connection without counting them towards [`LOOKUPS_MAX`]. A connection
+/// with few watches is therefore checked even after that budget is used up.
 const FREE_LOOKUPS: u32 = 64;
 
 /// The postponed work of a shard. It exists only while such work is left.
@@ -74,8 +75,8 @@ pub(super) struct Postponed {
     held: Vec<ConnectionId>,
     /// See [`LOOKUPS_MAX`].
     lookups_left: usize,
-    /// The number of changes that later batches have added to the backlog. A change with much data is counted as
-    /// several changes ([`CHANGE_BYTES`]).
+    /// How many changes new batches have added to the backlog since the shard began to postpone. A change with a large
+    /// amount of data counts as several changes ([`CHANGE_BYTES`]).
     added_changes: usize,
 }
 
@@ -110,7 +111,8 @@ impl Postponed {
         self.serve_or_hold(connection, watches, is_affected)
     }
 
-    /// Whether the connection may get the response to its oldest pending request now. If not, the connection is held.
+    /// Whether the shard may now answer the connection's oldest pending request. If not, the connection is held: it
+    /// starts no new requests until all postponed changes have fired.
     fn admits_response(&mut self, connection: &mut Connection, watches: &WatchTable) -> bool {
         let is_affected = match connection.queue().front() {
             Some(Queued::Read { op, body, .. }) => self.affects_request(*op, body),
@@ -120,8 +122,9 @@ impl Postponed {
         self.serve_or_hold(connection, watches, is_affected)
     }
 
-    /// Holds the connection if `is_affected` is true, or if a postponed change affects one of its watches. Returns
-    /// whether the connection may be served now.
+    /// Returns whether the connection may be served now. If not, the connection is held: it waits until all postponed
+    /// changes have fired. A connection is held if it watches a changed path. The caller can also hold it by setting
+    /// `is_affected`, when the changes affect the request at hand.
     fn serve_or_hold(&mut self, connection: &mut Connection, watches: &WatchTable, is_affected: bool) -> bool {
         if !connection.is_postponed && (is_affected || self.affects_watches(connection.id, watches)) {
             connection.is_postponed = true;
@@ -158,16 +161,20 @@ impl Postponed {
 }
 
 impl Shard {
-    /// Returns how much work the shard may spend on a new batch before it postpones the batch's remaining changes. This
-    /// call may first fire the watches of changes that were postponed earlier (see [`Self::slow_down`]).
+    /// Returns how much work the shard may spend now on firing the watches of the new batch `published`. The shard
+    /// postpones the changes that exceed this allowance.
+    ///
+    /// This function has a side effect. If the backlog of postponed changes has grown too much, it fires some of their
+    /// watches first (see [`Self::slow_down`]).
     pub(super) fn allowance_for(self: &Rc<Self>, published: &Published) -> Allowance {
         if self.state.borrow().postponed.is_some() {
             self.slow_down(published);
         }
         let state = self.state.borrow();
-        // While the slice task exists, the batch needs no limit, for one of two reasons. If changes are still
-        // postponed, the whole batch is postponed after them. If none are left, the task has just released the held
-        // connections, and they must not be held again yet.
+        // The batch needs no limit while the `fire_postponed` task is running. Usually some changes are still
+        // postponed, so the whole batch is postponed after them anyway. If none are left, the task has just released
+        // the held connections. A limit could then postpone new changes, and hold those connections again before they
+        // have run.
         if state.has_slice_task {
             return Allowance::UNLIMITED;
         }
@@ -177,9 +184,10 @@ impl Shard {
         }
     }
 
-    /// Limits the backlog of postponed changes. Once later batches have added too many changes, this function fires as
-    /// many postponed changes as `published` adds. The threshold is half of `watch_visits_max`, which gives 65,536
-    /// changes by default.
+    /// Keeps the backlog of postponed changes from growing without limit. This function counts the changes that new
+    /// batches add to the backlog. Once the count exceeds a threshold, the shard fires the watches of one postponed
+    /// change for every change in `published`. The threshold is half of `watch_visits_max`, which gives 65,536 changes
+    /// by default.
     #[cold]
     fn slow_down(self: &Rc<Self>, published: &Published) {
         let weight = |change: &Change| 1 + change.data_len as usize / CHANGE_BYTES;
@@ -194,8 +202,8 @@ impl Shard {
         }
     }
 
-    /// Postpones the rest of the batch, starting at the position `progress` within the segment at index `first`.
-    /// Connections that the postponed changes do not affect are answered at once.
+    /// Postpones firing the watches for the rest of the batch. The rest begins in the segment at index `first`, at the
+    /// position `progress`. If the postponed changes do not affect a connection, it still gets its responses at once.
     #[cold]
     pub(super) fn postpone(
         self: &Rc<Self>,
@@ -209,7 +217,8 @@ impl Shard {
         if !mem::replace(&mut self.state.borrow_mut().has_slice_task, true) {
             spawn_local(self.clone().fire_postponed());
         }
-        // Add the paths of the whole batch first, so that each connection's watches are checked only once.
+        // Record the changed paths of all remaining segments before answering any connection. Each connection's watches
+        // then need to be checked only once per batch, not once per segment.
         let changes = published.segments[first..].iter().flat_map(|segment| &segment.changes);
         changes.skip(progress.fired).for_each(|change| postponed.changed.add(&change.path));
         postponed.unaffected.clear();
@@ -221,8 +230,9 @@ impl Shard {
         self.state.borrow_mut().postponed = Some(postponed);
     }
 
-    /// Switches the shard to the version of the batch's segment at `index`. Serves the connections that the postponed
-    /// changes do not affect. Returns the segment's remaining work.
+    /// Processes the batch's segment at `index` for the connections that the postponed changes do not affect. The shard
+    /// first switches to that segment's tree version, and then serves those connections. Returns the work that remains
+    /// for the segment.
     fn answer_unaffected(
         self: &Rc<Self>,
         postponed: &mut Postponed,
@@ -312,12 +322,15 @@ impl Shard {
 }
 
 impl State {
-    /// Whether `reply` closes its connection now, even if the postponed changes affect that connection. A connection
-    /// that is closed now misses its postponed events, as any lost connection does.
+    /// Whether `reply` must close its connection now, without waiting for the postponed changes to fire their watches.
+    /// The client then misses those watch events, as it would after any connection loss.
     ///
-    /// If the lease has expired, `Close` and `Last` must take effect now. Otherwise a renewed lease would let stale
-    /// responses through. If the lease is valid, only `Close` takes effect now, and only if all of the connection's
-    /// requests are answered.
+    /// While the lease is expired, the shard holds back responses. A `Close` or `Last` reply must then close the
+    /// connection now, which discards those responses. Otherwise the shard could send them after the lease is renewed,
+    /// when they are stale.
+    ///
+    /// While the lease is valid, only a `Close` reply can close the connection now. It does so if the connection has no
+    /// unanswered requests.
     fn closes_at_once(&mut self, reply: &Reply) -> bool {
         match reply.kind {
             ReplyKind::Close | ReplyKind::Last(_) if self.is_silent => true,

@@ -1,17 +1,22 @@
 //! Publishes a durable batch: advances the version, sends watch events, answers the writes, and runs the reads queued
 //! after them.
 //!
-//! A batch consists of segments. A segment is a run of consecutive writes, with the resulting version of the tree.
-//! Segments are processed in order. Within a segment, a connection gets the watch events of each change before any
-//! later response. Queued reads run at the end of the segment. A read therefore never shows a change before that
-//! change's events are in the output buffers.
+//! A read never shows a change before that change's watch events are in the output buffers. The order of processing
+//! guarantees this.
+//!
+//! A batch consists of segments. A segment is a run of consecutive writes, plus the tree version that results from
+//! them. The shard processes the segments in order.
+//!
+//! For each change in a segment, a connection gets the watch events before any later response. The queued reads run
+//! only at the end of the segment.
 //!
 //! A batch's total output may not fit in memory, because thousands of clients may have queued a read of a large znode.
 //! So the shard flushes the output every [`PORTION_BYTES`], and closes connections whose backlog is too large. No other
 //! task runs between the flushes, so the order is unchanged.
 //!
-//! If a batch has very many watch events, each watcher copies its events later (see [`super::fan_out`]). If a batch
-//! triggers very many watches, the shard finishes that batch in slices (see [`super::postponed`]).
+//! Two mechanisms keep a large batch from blocking the shard. If there are very many events to copy, each watcher's own
+//! task copies them later (see [`super::fan_out`]). If there are very many watches to visit, the shard fires them in
+//! slices, and serves other clients in between (see [`super::postponed`]).
 
 use std::hint::black_box;
 use std::rc::Rc;
@@ -31,7 +36,7 @@ use super::connection::{OUT_MAX_BYTES, Queued, Stage};
 use super::fan_out::FanOut;
 use super::{Shard, State};
 
-/// The shard flushes its output before the end of a turn once the output reaches this many bytes.
+/// When the pending output reaches this many bytes, the shard flushes it without waiting for the end of the turn.
 const PORTION_BYTES: usize = 4 << 20;
 
 /// How much of a segment the shard has processed.
@@ -67,9 +72,11 @@ impl Shard {
         state.make_room(&self.options);
     }
 
-    /// Continues to process a segment from the position in `progress`: fires its watches, delivers `replies` and runs
-    /// the queued reads. Returns false if the work limit in `fan_out.allowance` is reached before the segment is
-    /// finished. Whatever the result, `fan_out` holds no events afterwards.
+    /// Processes a segment: fires its watches, delivers `replies` and runs the queued reads. The work resumes at
+    /// `progress`, where an earlier call stopped.
+    ///
+    /// Returns true if the segment is finished. Returns false if the call stopped early because it reached the work
+    /// limit (`fan_out.allowance`). In both cases, no events remain pending in `fan_out`.
     pub(super) fn take_segment<'c>(
         self: &Rc<Self>,
         segment: &'c Segment,
@@ -100,9 +107,9 @@ impl Shard {
         true
     }
 
-    /// Fires the watches of `changes`, starting at the index `fired`, and advances that index. Some events may stay
-    /// pending in `fan_out`. If the work limit (`fan_out.allowance`) is reached before the last change, this function
-    /// sends all pending events and returns false.
+    /// Fires the watches of `changes[*fired..]`, and increments `fired` for each change. Returns true if all changes
+    /// have fired, although some events may still be pending in `fan_out`. If the work limit (`fan_out.allowance`) runs
+    /// out first, this function sends all pending events and returns false.
     fn fire<'c>(self: &Rc<Self>, changes: &'c [Change], fired: &mut usize, fan_out: &mut FanOut<'c>) -> bool {
         if self.state.borrow().watches.is_empty() {
             *fired = changes.len();
@@ -150,8 +157,9 @@ impl State {
             }
             ReplyKind::Refused => self.refused(id),
             ReplyKind::Close => self.close_in_order(id),
-            // The lease has expired, so this final response would be held back until long after the session ended.
-            // Close the connection now instead.
+            // Close the connection without sending its final response. The lease has expired, so the shard may send
+            // nothing for now. If the shard waited for a new lease, the response could arrive long after the session
+            // has ended.
             ReplyKind::Last(_) if self.is_silent => self.close_in_order(id),
             ReplyKind::Answer(frame) | ReplyKind::Last(frame) => {
                 // Drop the answer if the connection is closing. For example, the client may have sent this request

@@ -16,8 +16,8 @@ const STAT_LEN: usize = 68;
 pub(super) struct ReadMeter {
     pub(super) bytes: Namespaces<Distribution>,
     waits: Option<Histogram>,
-    /// The most recent wait time, and the number of reads that waited exactly this long. This lets reads that arrived
-    /// together be recorded in one step.
+    /// The most recent wait time, and the number of consecutive reads that waited exactly this long. These reads are
+    /// not in `waits` yet. Reads that arrive together wait equally long, so one histogram update can record them all.
     latest_wait: (Duration, u64),
 }
 

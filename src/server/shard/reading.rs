@@ -1,7 +1,7 @@
 //! The figures that the web console samples in the background.
 //!
-//! `mntr` reports the same figures, but is too expensive for sampling. In addition to these figures, `mntr` lists the
-//! open files and reads all quotas. So its cost grows with the number of clients, even on an idle server.
+//! `mntr` reports the same figures, but it is too expensive for sampling: it also reads all quotas and lists the open
+//! files. Every client connection is an open file, so the cost grows with the number of clients, even if they are idle.
 
 use std::sync::Arc;
 

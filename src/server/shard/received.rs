@@ -28,8 +28,9 @@ impl Received {
         self.bytes.len() - self.taken
     }
 
-    /// The memory that counts towards the shard's limit; 0 if the buffer is empty or small. It can exceed the number of
-    /// unhandled bytes, because a few bytes can keep a large buffer allocated.
+    /// Returns how many bytes of this buffer count towards the shard's memory limit. An empty or small buffer counts as
+    /// 0. The result can exceed the number of unhandled bytes, because even a few such bytes keep a large buffer
+    /// allocated.
     pub(super) fn held_bytes(&self) -> usize {
         if self.len() == 0 || self.bytes.capacity() <= UNCOUNTED_BYTES {
             return 0;

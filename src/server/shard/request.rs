@@ -43,8 +43,8 @@ const SCHEME_LOGGED_MAX: usize = 32;
 const LEN: usize = 4;
 
 impl Shard {
-    /// Handles the requests in the buffer `received` and removes them from the buffer. `now` is their arrival time.
-    /// Stops when the clock reaches `turn_end`, but this deadline never applies to the first request.
+    /// Handles the requests in the buffer `received` and removes them from it. `now` is their arrival time. Stops when
+    /// the clock reaches `turn_end`. The clock is not checked before the first request.
     pub(super) fn take(&self, slot: u32, received: &mut Received, now: Instant, turn_end: Instant) -> Flow {
         let state = &mut *self.state.borrow_mut();
         let is_held = turn_end > state.lease;
@@ -93,8 +93,8 @@ impl Shard {
             }
             let op = op_of(frame);
             let is_long = op.is_some_and(read::is_long);
-            // An authentication request is slow, because the server must hash and sort identities. So check the clock
-            // before the next request.
+            // After an authentication request, check whether this connection has used up its time slice. Such a request
+            // is slow, because the server must hash and sort identities.
             let is_proof = matches!(op, Some(OpCode::AUTH | OpCode::SASL));
             has_long |= is_long;
             untimed += if is_long || is_proof { UNTIMED_MAX } else { 1 };
@@ -126,8 +126,9 @@ impl Shard {
         if is_late && has_long { state.charge_overrun(flow) } else { flow }
     }
 
-    /// Enforces the memory limits for watches and for buffered data. This connection's incomplete request counts as
-    /// buffered data. If a limit is exceeded, closes the connections that use the most memory of that kind.
+    /// Enforces two memory limits: one for watches, and one for buffered data. Buffered data includes the incomplete
+    /// request that this connection has received so far. When a limit is exceeded, closes the connections that
+    /// contribute the most to it.
     fn limit_memory(&self, state: &mut State, slot: u32, flow: Flow, received: &Received) {
         self.limit_watches(state);
         if let (Flow::Read, Some(connection)) = (flow, state.connections.get_mut(slot)) {
@@ -168,7 +169,9 @@ fn interruption(connection: &mut Connection) -> Option<Flow> {
     }
 }
 
-/// Makes a large read wait for the connection's earlier requests, or for its turn among other large reads.
+/// Decides whether a large read must wait. It waits until the connection's earlier requests have completed. If the
+/// shard is busy with large responses, the read also waits in line with other large reads. Returns `None` if the
+/// request need not wait.
 fn wait_for_turn(
     connection: &mut Connection,
     rounds: &mut Rounds,
@@ -176,8 +179,9 @@ fn wait_for_turn(
     (slot, frame): (u32, &[u8]),
     is_long: bool,
 ) -> Option<Flow> {
-    // A large read must not join the connection's queue, so it pauses the connection until that queue is empty. Queued
-    // reads all run together when the write before them completes, so large ones would stall the shard.
+    // Keep large reads out of the connection's queue. When a write completes, all reads queued after it run in one go,
+    // so large reads would stall the shard. Instead, pause the connection until its queue is empty, and run the large
+    // read then.
     let is_heavy = is_long || !connection.queue().is_empty() && large_len(version, frame).is_some();
     connection.waits_with_long_read = is_heavy && connection.stage == Stage::Open;
     if connection.waits_with_long_read && !connection.queue().is_empty() {
@@ -218,8 +222,8 @@ impl State {
     /// Updates the latency metrics after a group of requests has been parsed, and returns the current time. `requests`
     /// is the size of the group, and `received` is its arrival time.
     ///
-    /// The group's reads are already answered. Its other requests are in the batch for the replica, starting at index
-    /// `handed_before`.
+    /// At this point, the reads in the group have been answered. The other requests are waiting in `outgoing` to be
+    /// sent to the replica. `handed_before` is the index at which they start.
     fn handed_on(&mut self, handed_before: usize, requests: u64, received: Instant) -> Instant {
         let now = clock::now();
         self.stats.stages.record_n(latency::Stage::Decode, now.since(received), requests);
@@ -333,8 +337,9 @@ impl State {
     fn write(&mut self, slot: u32, header: RequestHeader, body: &[u8], now: Instant) {
         let connection = self.connections.get_mut(slot).expect("the connection being read exists");
         if self.standing == Standing::ReadOnly && header.op != OpCode::CLOSE_SESSION {
-            // Reject the write like Apache's `ReadOnlyRequestProcessor`. The queue is empty unless the client has
-            // already sent `closeSession`. A write after `closeSession` gets no response.
+            // Reject the write, as Apache's `ReadOnlyRequestProcessor` does. In read-only mode, the connection's queue
+            // is empty unless the client has already sent `closeSession`. A write that follows `closeSession` gets no
+            // response.
             if connection.queue().is_empty() {
                 put_header_reply(&mut connection.out, header.xid, self.version.zxid(), ErrorCode::NOT_READ_ONLY);
                 connection.stats.answered(header.op, header.xid, self.version.zxid(), now);
@@ -389,8 +394,9 @@ impl State {
             Ok(new) => {
                 let err = match connection.identities.add(new) {
                     Ok(()) => ErrorCode::OK,
-                    // Keep the connection, because its other credentials are valid. Closing it would make the client
-                    // reconnect, resend the same credentials and fail again, forever.
+                    // The connection has too many credentials. Reject the new ones, but keep the connection, because
+                    // its earlier credentials are valid. If the shard closed it, the client would reconnect, resend all
+                    // its credentials and fail again, forever.
                     Err(TooMany { is_first }) => {
                         self.stats.auth_failed += 1;
                         if is_first {

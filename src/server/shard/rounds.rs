@@ -5,8 +5,8 @@
 //! whose next response may be large wait in line. Each new round admits as many waiting connections as its byte budget
 //! allows, and at least one. Between rounds, all other ready tasks run and the sockets are polled.
 //!
-//! A read can also be slow although its response is short. If such a read runs past the end of its connection's time
-//! slice, the round counts as full.
+//! A slow read can also fill a round, even with a short response. The round counts as full when the read overruns its
+//! connection's time slice.
 //!
 //! Small responses never wait here. Until a round is full, the shard does not estimate response sizes at all.
 
@@ -77,8 +77,8 @@ impl Rounds {
         turn.map(|turn| self.turns.swap_remove(turn)).is_some()
     }
 
-    /// Stores `len`, the estimated size of a connection's next response. That connection is about to wait in line for a
-    /// later round.
+    /// Call this just before a connection starts to wait for a later round. `len` is the estimated size of its next
+    /// response, which determines how much of that round the connection takes up.
     pub(super) fn wants(&mut self, len: usize) {
         self.wanted = len;
     }
@@ -88,8 +88,8 @@ impl Rounds {
         self.is_full() && !mem::replace(&mut self.has_task, true)
     }
 
-    /// Begins the next round and wakes the waiting connections that fit into it. Returns whether it woke any, in which
-    /// case another round must follow.
+    /// Begins the next round, and wakes as many waiting connections as the round's byte budget allows. Returns true if
+    /// it woke at least one. The caller must then begin another round after this one.
     fn begin(&mut self) -> bool {
         self.bytes = 0;
         self.turns.clear();
@@ -107,9 +107,9 @@ impl Rounds {
 }
 
 impl State {
-    /// Marks the round as full, because a slow read has overrun its time slice. If the connection has more requests, it
-    /// must join the line of waiting connections. If it only yielded, it would bypass the line and could run another
-    /// slow read in every round.
+    /// Marks the round as full after a slow read has overrun its connection's time slice. If the connection has more
+    /// requests, it must now wait in line for a later round. Merely yielding would let the connection bypass the line
+    /// and run another slow read in every round.
     pub(super) fn charge_overrun(&mut self, flow: Flow) -> Flow {
         self.turn.round_bytes += ROUND_BYTES;
         if flow != Flow::Yield {
@@ -161,17 +161,17 @@ impl Shard {
     }
 }
 
-/// How many bytes the response to a read adds to the round. Small responses add nothing, so that they never fill a
-/// round. Filling a round has a cost: while the round is full, every read needs a second lookup to estimate its
-/// response size.
+/// Returns how many bytes of the round's budget a read response uses. Small responses count as 0, so they never fill a
+/// round. This keeps small reads cheap: once a round is full, every read needs a second lookup to estimate its response
+/// size.
 pub(super) fn round_cost(len: usize, err: ErrorCode) -> usize {
-    // A response is large if it is at least as long as the shortest possible list of `LARGE_CHILDREN` names. Each name
-    // takes at least 4 bytes, for its length field.
+    // A response counts as large if it is long enough to list `LARGE_CHILDREN` names. Each name takes at least 4 bytes,
+    // for its length field.
     if len >= LARGE_CHILDREN * size_of::<i32>() {
         return len;
     }
-    // A `multiRead` that was rejected as too large counts as a full round. Its response is short, but the shard has
-    // already done the work.
+    // A `multiRead` that was rejected as too large fills the whole round. Its error response is short, but the shard
+    // did the expensive reads before rejecting it.
     if err == ErrorCode::SYSTEM_ERROR { ROUND_BYTES } else { 0 }
 }
 

@@ -78,7 +78,7 @@ impl State {
         if is_last { Flow::Close } else { Flow::Read }
     }
 
-    /// Sends a response that was queued until earlier requests were answered. Returns whether the connection stays
+    /// Sends a response that had to wait for the responses to earlier requests. Returns whether the connection stays
     /// open.
     pub(super) fn say_queued(&mut self, slot: u32, frame: &[u8], is_last: bool) -> bool {
         let connection = self.connections.get_mut(slot).expect("the connection being answered exists");

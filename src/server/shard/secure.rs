@@ -77,9 +77,11 @@ impl State {
 }
 
 impl Shard {
-    /// Performs the TLS handshake of a new connection, and returns whether to serve the connection. Any plaintext that
-    /// followed the handshake goes to `bytes`. If a client on a unified port does not use TLS, its first bytes go to
-    /// `bytes` instead.
+    /// Performs the TLS handshake of a new connection, and returns whether to serve the connection.
+    ///
+    /// This function may already read the start of the client's first request, and stores that in `bytes`. For a TLS
+    /// client, this is the decrypted data that followed the handshake. A unified port also accepts clients without TLS.
+    /// For such a client, `bytes` holds everything read so far.
     pub(super) async fn begin(&self, slot: u32, stream: &Rc<Stream>, door: Door, bytes: &mut Vec<u8>) -> bool {
         let tls = self.options.tls.as_ref().expect("a TLS port is opened only if TLS is configured");
         let Some(_place) = Permit::take(&self.shared, tls.handshakes_max, || self.handshakes.give_way()) else {

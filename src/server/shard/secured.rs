@@ -34,8 +34,9 @@ impl Secured {
     /// Returns the next bytes for the socket. If no TLS records are waiting to be sent, it first encrypts the next
     /// piece of `plain`.
     ///
-    /// Bytes that were already encrypted stay in `plain` until they make up at least half of it. Removing them moves
-    /// the remaining bytes, so this delay keeps the cost per byte constant.
+    /// After a piece of `plain` has been encrypted, its plaintext is not removed at once, because each removal moves
+    /// all remaining bytes. The used plaintext is removed only when it makes up at least half of `plain`. This keeps
+    /// the cost per byte constant.
     pub(super) fn unsent(&mut self, plain: &mut Vec<u8>) -> &mut Vec<u8> {
         if self.sealed.is_empty() {
             self.seal(plain);
@@ -96,9 +97,11 @@ impl Secured {
     }
 }
 
-/// The length of the first frame in `plain`. The output of a four-letter command has no length prefix, but it counts as
-/// one frame without a special case. Its first four bytes, read as a length, exceed the size of `plain`, so the result
-/// is all of `plain`. That is correct because no frame follows the output.
+/// The length of the first frame in `plain`, including its length prefix. The result is at most `plain.len()`.
+///
+/// The output of a four-letter command has no length prefix, but it needs no special case. Its first four bytes are
+/// text, which reads as a huge length. So all of `plain` counts as one frame. That is correct, because no frame follows
+/// the output.
 fn frame_len(plain: &[u8]) -> usize {
     let len = plain.first_chunk().map_or(u32::MAX, |head| u32::from_be_bytes(*head));
     plain.len().min(4 + len as usize)

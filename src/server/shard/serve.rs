@@ -1,4 +1,5 @@
-//! The tasks of a connection: a reader for its whole lifetime, and a writer while the client reads too slowly.
+//! The tasks that serve a connection. The reader task runs as long as the connection is open. The writer task runs only
+//! while some output cannot be sent at once, for example because the client reads slowly.
 
 use std::future::poll_fn;
 use std::io::ErrorKind;
@@ -82,8 +83,9 @@ impl Shard {
                     turn_end = clock::now() + TURN;
                     continue;
                 }
-                // Let the tasks of closed connections run and free their buffers first. Otherwise hundreds of other
-                // connections could each read another megabyte before that memory is released.
+                // Yield before reading more, so that the tasks of closed connections can run and free their buffers.
+                // Otherwise hundreds of open connections could each read another megabyte while those buffers are still
+                // allocated.
                 Flow::Read if received.held_bytes() > 0 && self.state.borrow().load.awaits_freeing() => {
                     yield_now().await;
                     turn_end = clock::now() + TURN;
@@ -173,9 +175,11 @@ impl Shard {
         }
     }
 
-    /// Waits until the connection can resume. If the connection is paused only because of unsent responses, this keeps
-    /// reading from the socket and returns after each read. Reading must continue for two reasons: the input contains
-    /// the client's pings, and the client may send all its requests before it reads a response.
+    /// Waits until the paused connection can resume.
+    ///
+    /// If unsent responses are the only reason for the pause, this function keeps reading from the socket. It then also
+    /// returns after each read. These reads let the server see the client's pings. They also prevent a deadlock with a
+    /// client that sends all its requests before it reads a response.
     async fn pause(self: &Rc<Self>, slot: u32, stream: &Stream, is_secured: bool, received: &mut Received) {
         if let Some(connection) = self.state.borrow_mut().connections.get_mut(slot) {
             connection.set_read_ahead(received.len());
@@ -189,8 +193,8 @@ impl Shard {
         match resumed.or(read).await {
             None => {}
             Some(Ok(len @ 1..)) => _ = self.hear_client(slot, len),
-            // The stream has ended or the read has failed. Ignore that for now: the next read gets the same result,
-            // after the earlier requests are answered.
+            // The stream has ended or the read has failed. Ignore that for now, so that the requests already received
+            // are answered first. The next read will report the same result again.
             Some(_) => self.paused_while(slot, Connection::is_paused).await,
         }
     }
@@ -315,8 +319,9 @@ impl Shard {
         }
         let stream = connection.stream.clone();
         if connection.deferred.as_ref().is_some_and(|deferred| deferred.is_long()) {
-            // Leave the copying of the deferred events to a separate task. There may be hundreds of watchers, so
-            // copying even one slice for each of them here would make this turn too long.
+            // Many watch events still have to be copied into this connection's output, so leave that to a separate
+            // task. Hundreds of connections may be in this state. Copying even a few events for each of them here would
+            // make this turn too long.
             connection.is_writing = true;
             connection.book_held();
             state.shed(&self.options);
@@ -354,8 +359,9 @@ impl Shard {
         spawn_local(async move { shard.write_on(slot, stream).await });
     }
 
-    /// Sends all of `bytes`. Each successful write counts as a heartbeat from the client. This is needed because the
-    /// server may not see the client's pings during a long write: they can wait in the socket after unread requests.
+    /// Sends all of `bytes`, and counts each successful write as a heartbeat from the client. During a long write, the
+    /// server may stop reading from the socket. It then does not see the client's pings, and could mistake a live
+    /// client for a silent one.
     async fn write_heard(&self, slot: u32, stream: &Rc<Stream>, mut bytes: &[u8]) -> std::io::Result<()> {
         while !bytes.is_empty() {
             let written = stream.write(bytes).await?;
@@ -374,8 +380,9 @@ impl Shard {
         if connection.stage != Stage::Ending {
             connection.resume();
         } else if connection.stream.is_being_read() {
-            // Interrupt the reader task, which would otherwise wait forever if the client stays idle after
-            // `closeSession`. The task removes the connection and its watches before the client sees the socket close.
+            // Interrupt the reader task, so that it closes the connection. The task is waiting for input, and after
+            // `closeSession` the client may never send any. The task removes the connection and its watches first, and
+            // only then does the client see the socket close.
             connection.stream.shutdown_read();
         } else {
             connection.wake_reader();
@@ -423,17 +430,20 @@ impl Shard {
         }
     }
 
-    /// Waits until a writer task may copy its next slice of shared events. Hundreds of writer tasks could each copy
-    /// megabytes without ever blocking on a socket, which would delay I/O. This function therefore lets only a few of
-    /// them continue between two polls for I/O.
+    /// Limits how many writer tasks copy watch events between two polls for I/O. A writer task calls this before it
+    /// copies its next slice of the events that connections share. Without the limit, hundreds of tasks could each copy
+    /// megabytes without ever blocking on a socket. That would delay all other I/O.
     async fn wait_to_copy(&self) {
         let _permit = self.copiers.acquire().await;
         yield_now().await;
     }
 }
 
-/// Returns the end time of the connection's time slice. If the task has just waited (`has_waited`), a new slice starts.
-/// Otherwise, if the current slice is over, the task yields to other tasks and then starts a new slice.
+/// Yields to other tasks if the connection's time slice is over. Returns the time at which the connection must yield
+/// next.
+///
+/// A new time slice starts after the yield. If the task has just waited (`has_waited`), a new slice starts without a
+/// yield.
 async fn next_turn(turn_end: Instant, has_waited: bool, now: Instant) -> Instant {
     if has_waited {
         return now + TURN;

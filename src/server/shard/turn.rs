@@ -1,5 +1,6 @@
-//! Tracks the responses of one turn, which is the work that a shard does between two flushes of its output. Their
-//! latency is only known after the flush has written them to the sockets.
+//! Tracks the responses of one turn, so that their latency can be recorded when the turn ends. A turn is the work that
+//! a shard does between two flushes of its output. A response's latency is only known once the flush has written the
+//! response to its socket.
 //!
 //! Requests that arrived together share one tracking entry, so tracking a pipelined read costs only a comparison and an
 //! addition. See [`crate::latency`] for what is measured.
@@ -19,8 +20,8 @@ pub(super) struct Turn {
     pub(super) bytes: usize,
     /// The number of watches that this turn has visited while looking for watchers to notify.
     pub(super) watch_steps: usize,
-    /// The bytes that this turn counts towards the response budget of the current round. That budget limits how many
-    /// large responses the shard produces at once. See [`round_cost`](super::rounds::round_cost).
+    /// The number of bytes that this turn adds to the shard's current round. The shard produces large responses in
+    /// rounds of limited size, and serves other clients in between. See [`round_cost`](super::rounds::round_cost).
     pub(super) round_bytes: usize,
 }
 

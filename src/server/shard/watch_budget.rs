@@ -9,13 +9,13 @@ use std::sync::atomic::Ordering;
 use super::connection::Stage;
 use super::{Shard, State};
 
-/// The memory limit for watches, as a multiple of the limit for unsent responses. Unsent responses may use an eighth of
-/// the server's memory, so watches may use a quarter.
+/// The memory limit for watches is this number times the limit for unsent responses. Unsent responses may use an eighth
+/// of the server's memory, so watches may use a quarter.
 const HELD_MULTIPLE: usize = 2;
 
 impl Shard {
-    /// Closes connections if watches use too much memory. That is the case if this shard exceeds its share of the
-    /// limit, and all shards together exceed the whole limit.
+    /// Closes connections if the watches of all shards together exceed the memory limit. This shard closes connections
+    /// only if its own watches also exceed its share of that limit.
     #[inline]
     pub(super) fn limit_watches(&self, state: &mut State) {
         let share = self.options.held_bytes_max.saturating_mul(HELD_MULTIPLE);

@@ -10,9 +10,8 @@ const SLICE_WORK: usize = 4096;
 /// The approximate memory use of one formatted watch in bytes, not counting its path.
 const ENTRY_BYTES: usize = 64;
 
-/// A list of watched paths and their sessions. It is built on the shard's thread but freed on another thread. If that
-/// other thread freed many small allocations, it would keep the shard's allocator locked. The whole list therefore uses
-/// only three allocations.
+/// A list of watched paths and their sessions, packed into only three allocations. The shard's thread builds the list,
+/// but another thread frees it. Freeing many small allocations from there would keep the shard's allocator locked.
 #[derive(Debug, Default)]
 pub(super) struct WatchList {
     text: String,

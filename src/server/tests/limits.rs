@@ -107,9 +107,9 @@ fn a_watcher_that_writes_gets_each_event_right_before_its_response() {
     server.stop();
 }
 
-/// The `multi` requests in this test fire so many watch events that the shard does not copy each event to every
-/// watcher. It encodes most events once, into blocks that the watchers share (see `shard::deferred`). These shared
-/// events must still arrive before later responses.
+/// Watch events must arrive before later responses, even when the watchers share the events. The `multi` requests in
+/// this test fire too many events for the shard to copy each one to every watcher. So the shard encodes most events
+/// only once, into shared blocks (see `shard::deferred`).
 #[test]
 fn shared_events_arrive_before_the_responses_that_show_their_changes() {
     const SETS: usize = 5000;

@@ -120,7 +120,8 @@ fn a_client_is_served_between_the_handshakes_of_others() {
 fn gets_in(server: &Server, mut meanwhile: impl FnMut()) -> bool {
     let end = clock::now() + PATIENCE / 2;
     let is_served = || tls::secured(dial(server), Protocol::Tls13).write_all(&[0]).is_ok();
-    // The first attempts are refused: the server waits a while before it evicts a stalled handshake to make room.
+    // Retry, because the server refuses the first attempts. To make room for a new client, it must evict a stalled
+    // handshake, and it does so only after a delay.
     std::iter::repeat_with(|| {
         meanwhile();
         is_served()

@@ -1,5 +1,5 @@
-//! Checks the exact order of watch events and responses under random concurrent requests, also while a shard postpones
-//! changes (`shard::postponed`).
+//! Checks the exact order of watch events and responses while clients send random requests concurrently. This includes
+//! the case in which a shard postpones firing the watches of a large batch (`shard::postponed`).
 
 use std::collections::BTreeSet;
 
@@ -103,8 +103,9 @@ fn exchange(mut stream: &TcpStream, requests: Vec<Request>) -> Vec<Step> {
     requests.into_iter().map(step).collect()
 }
 
-/// Replays one client's history on a private watch table. Before each response, the client must have received exactly
-/// the events of the changes up to that response's zxid. Returns the number of events.
+/// Checks that one client received the right watch events, and returns their number. It computes the expected events by
+/// replaying the client's requests on a separate watch table. Each response has a zxid. Before that response, the
+/// client must have received the events of all changes up to that zxid, and no others.
 fn check(steps: &[Step], changes: &BTreeMap<Zxid, &[String]>) -> usize {
     let (mut table, mut seen) = (WatchTable::new(1), Zxid::ZERO);
     for Step { request, events, zxid } in steps {
@@ -183,8 +184,9 @@ fn an_unaffected_watcher_is_served_while_changes_are_postponed() {
     let [writer, affected, other] = [(); 3].map(|()| connect(&server));
     exchange(&affected, vec![Request::Watch("/0/0".to_owned(), WatchKind::Persistent)]);
     let before = exchange(&other, vec![Request::Watch("/1".to_owned(), WatchKind::PersistentRecursive)])[0].zxid;
-    // Try several times. On a busy machine, this thread may be paused until the shard has fired all slices of the
-    // postponed changes. The attempt then misses the early response.
+    // `other` should get its response while the shard is still firing the watches of the `multi`. On a busy machine,
+    // this thread may not run until the shard has finished, so it cannot observe that order. Therefore, try several
+    // times.
     let is_served_early = |_| {
         let mut out = Vec::new();
         put(&mut out, &Request::Set(vec!["/0/0".to_owned(); 40_000]));
@@ -203,8 +205,9 @@ fn an_unaffected_watcher_is_served_while_changes_are_postponed() {
     server.stop();
 }
 
-/// The writer sends only small requests, so the shard does not hold (pause) its connection. Its changes therefore
-/// arrive faster than the shard fires their watches, slice by slice. The held watcher must still get a response.
+/// A watcher must get a response even if another client never stops changing the watched path. The shard holds (pauses)
+/// the watcher's connection while postponed changes affect it. The shard does not hold the writer, whose requests are
+/// small. New changes therefore arrive faster than the shard fires their watches.
 #[test]
 fn a_held_watcher_is_served_although_changes_keep_coming() {
     let folder = tempfile::tempdir().expect("a folder");

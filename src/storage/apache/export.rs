@@ -1,10 +1,12 @@
 //! Exports this server's data directory in Apache's formats: a snapshot, and a log with the records after that
 //! snapshot.
 //!
-//! A snapshot alone is not enough. An Apache leader may tell this member to discard uncommitted transactions, and
-//! Apache can discard them only from its log. The log begins with a record that has the snapshot's own zxid. Without
-//! that record Apache could not truncate back to the snapshot, because `FileTxnLog.truncate` keeps the first record at
-//! or after its target.
+//! The log is needed because an Apache leader may later tell this member to discard uncommitted transactions. Apache
+//! can discard them from a log, but not from a snapshot.
+//!
+//! The log begins with an extra record that has the snapshot's zxid. This lets Apache discard everything after the
+//! snapshot. `FileTxnLog.truncate` always keeps the first record whose zxid is at least the target zxid. Without the
+//! extra record, it would keep the first transaction after the snapshot.
 
 use std::io::{self, Write};
 
@@ -66,8 +68,7 @@ impl From<DiskError> for ExportError {
     }
 }
 
-/// The Apache data from which our data may have been imported: the `version-2` folders in `dataDir` and in
-/// `dataLogDir`.
+/// Apache's `version-2` folders in `dataDir` and in `dataLogDir`. This server may have imported its data from them.
 pub struct Imported<'a> {
     /// The folder with the snapshots.
     pub snapshots: &'a mut dyn Disk,
@@ -123,8 +124,9 @@ pub fn export(
     if how.is_member {
         write_epochs(target, epochs, zxid)?;
     }
-    // Our snapshot may contain uncommitted changes, and Apache cannot truncate changes inside a snapshot. So, if
-    // possible, do not convert the snapshot. Copy the original files that we imported from Apache.
+    // If possible, copy the original files that were imported from Apache, instead of converting our snapshot. Our
+    // snapshot may contain uncommitted changes, which a leader may later tell the member to discard. Apache can discard
+    // changes only from its log, not from a snapshot.
     let copied = match imported.filter(|_| how.is_member && snapshot == Some(zxid)) {
         Some(imported) => copy_imported(imported, (zxid, digest), how, target, progress)?,
         None => None,
@@ -141,9 +143,9 @@ fn write_failed(file: &str) -> impl Fn(io::Error) -> ExportError {
 }
 
 fn write_epochs(target: &mut dyn Target, epochs: Epochs, last: Zxid) -> Result<(), ExportError> {
-    // If the server crashed while synchronizing with a leader, the epoch of its last zxid may be above `current`.
-    // Apache would refuse to start, so raise `current` to that epoch. This is safe: a log that contains a transaction
-    // of an epoch also contains all history before that epoch.
+    // Raise `current` to the epoch of the last zxid, because Apache refuses to start if `current` is lower. It can be
+    // lower if the server crashed while synchronizing with a leader. Raising it is safe: a log with a transaction of
+    // some epoch also contains all history before that epoch.
     let current = epochs.current.max(last.epoch());
     for (name, epoch) in [(ACCEPTED_NAME, epochs.accepted.max(current)), (CURRENT_NAME, current)] {
         let write = |mut out: Box<dyn Write>| out.write_all(epoch.0.to_string().as_bytes()).and_then(|()| out.flush());
@@ -184,9 +186,11 @@ fn convert(
     log.finish()
 }
 
-/// Exports by copying files from the Apache folder that our data was imported from. The snapshot and the valid log
-/// records are copied only if replaying them gives our current state: the zxid `last` and the tree digest `digest`.
-/// Returns the number of records after the snapshot, or `None` if nothing was written.
+/// Tries to export by copying the Apache snapshot and log from which this server's data was imported. It first replays
+/// these files, and checks that the result has the zxid `last` and the tree digest `digest`. If so, it copies the
+/// snapshot and the valid log records up to `last`.
+///
+/// Returns the number of records after the snapshot, or `None` if nothing was copied.
 fn copy_imported(
     Imported { snapshots, logs }: Imported<'_>,
     (last, digest): (Zxid, u64),
@@ -267,9 +271,10 @@ impl LogWriter {
         put_record(&mut *self.out, payload).map_err(write_failed(&self.name))
     }
 
-    /// Makes sure that the exported log begins with the snapshot's zxid, so that Apache can truncate back to the
-    /// snapshot. If this server's log has no record with that zxid, a failed transaction is written as a placeholder.
-    /// Apache never replays the placeholder.
+    /// Makes sure that the exported log begins with a record that has the snapshot's zxid. Apache needs that record to
+    /// truncate its log back to the snapshot. If this server's log has no such record, this function writes an error
+    /// transaction as a placeholder. Apache never replays the placeholder, because replay starts after the snapshot's
+    /// zxid.
     fn ensure_base(&mut self) -> Result<(), ExportError> {
         if self.last >= self.base {
             return Ok(());

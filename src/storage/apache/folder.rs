@@ -201,9 +201,9 @@ impl Folder<'_> {
         let last = found.tree.view().zxid();
         match found.digests {
             Digests { last_matches: Some(false), matched: None } => Err(ReadError::Diverged { last }),
-            // The last digest is wrong, and the last matching digest is from an earlier epoch. The final records of
-            // that epoch may be missing from the log. The zxids would not reveal such a gap, because the counter
-            // restarts in each epoch.
+            // The digests matched in an earlier epoch, but have not matched since. The log may be missing the final
+            // records of that earlier epoch. The zxids cannot reveal such a gap, because their counter restarts in each
+            // epoch.
             Digests { last_matches: Some(false), matched: Some(matched) } if matched.epoch() < last.epoch() => {
                 drop(found);
                 let doubt = format!(
@@ -214,9 +214,9 @@ impl Folder<'_> {
                 found.iter_mut().for_each(|found| found.doubts.push(doubt.clone()));
                 Ok(found)
             }
-            // Either the digests match, or they differ but last matched in this same epoch. In the second case, the
-            // zxids prove that no transaction is missing. Every member then computes this same tree, so Apache's leader
-            // must have logged a wrong digest.
+            // Accept the tree. Usually its digest matches the logged one. Otherwise, the digests last matched within
+            // the final epoch, where consecutive zxids prove that no transaction is missing. Every member therefore
+            // computes this same tree, and Apache's leader must have logged a wrong digest.
             _ => Ok(Some(found)),
         }
     }
@@ -258,11 +258,11 @@ impl Folder<'_> {
         }
     }
 
-    /// Loads the newest valid snapshot that meets two conditions: its zxid is at most `cut`, and it contains no change
-    /// after `newest_max`. If there is no snapshot and `trusts_empty` is set, the result is an empty tree.
+    /// Loads the newest valid snapshot that meets two conditions. Its zxid must be at most `cut`, and it must contain
+    /// no change after `newest_max`. If there is no snapshot and `trusts_empty` is set, the result is an empty tree.
     ///
-    /// A fuzzy snapshot may contain znodes that were created after its zxid. Those created up to `followed_through` are
-    /// skipped, because the caller expects the log to create them.
+    /// A fuzzy snapshot may contain znodes that were created after its zxid. Such a znode is not loaded if its creation
+    /// zxid is at most `followed_through`. The caller expects to create it later, by replaying the log up to that zxid.
     fn start(
         &mut self,
         cut: Zxid,
@@ -303,15 +303,16 @@ impl Folder<'_> {
     fn finish(&self, start: Start, replay: Replay) -> Result<Found, ReadError> {
         let Replay { mut applied, dropped, mut doubts, mut warnings, files_read, digests, awaited, .. } = replay;
         if let Some((zxid, damage)) = start.passed_over {
-            // The newest snapshot is damaged, so the replay began at an older one. A gap in the log after the older
-            // snapshot is fatal, except on an ensemble member, which gets the missing records from its leader.
+            // The newest snapshot is damaged, so the replay began at an older one. A standalone server then needs a log
+            // without gaps after that older snapshot. An ensemble member tolerates a gap, because its leader sends the
+            // missing records.
             if let Some(gap) = doubts.first().filter(|_| self.options.damage != Damage::StopBefore) {
                 tracing::error!(target: "import", gap, "cannot import: the newest snapshot is damaged, and the log after the older one has a gap");
                 return Err(damage.into());
             }
-            // If the damaged snapshot came from a leader, it may hold changes that are not in this log. The log is
-            // known to have them in only two cases. Either the replay applied the transaction with the snapshot's zxid,
-            // or the digests matched at or after that zxid.
+            // If the damaged snapshot came from a leader, it may hold changes that were never logged here. Nothing is
+            // missing if the replay applied the transaction with that snapshot's zxid. A tree digest that matched at or
+            // after that zxid also proves that nothing is missing. Without either proof, report possible data loss.
             let is_replaced = awaited.is_none() || digests.matched >= Some(zxid);
             let list = if is_replaced { &mut warnings } else { &mut doubts };
             list.push(format!("{damage}: using an older snapshot and the log"));
@@ -336,8 +337,8 @@ impl Folder<'_> {
             ));
         }
         let deleted_ephemerals = end_lost_sessions(&mut applied)?;
-        // Withdraw the key from which this server derives session passwords. Apache did not use that key for the
-        // passwords of the imported sessions.
+        // Stop deriving session passwords from the session key. Apache does not support that key, so the imported
+        // sessions must accept the passwords that Apache gave them.
         applied.tree.change_session_key(KeyChange::Withdraw);
         Ok(Found {
             tree: applied.tree,
@@ -358,17 +359,17 @@ impl Folder<'_> {
 /// Deletes ephemerals whose session is in neither the snapshot nor the log, as an Apache server does when it starts.
 /// Returns the number of deleted znodes.
 ///
-/// When extended types are disabled, a TTL znode looks like one of these ephemerals. Its `ephemeralOwner` identifies
-/// it: the value starts with 0xff and 16 zero bits. If this function finds a TTL znode among the ephemerals, it fails
-/// and deletes nothing.
+/// This function must not delete TTL znodes. When extended types are disabled, a TTL znode looks like an ephemeral
+/// whose session is missing. But its `ephemeralOwner` starts with 0xff and 16 zero bits. If the function finds such a
+/// znode, it fails and deletes nothing.
 pub(super) fn end_lost_sessions(applied: &mut Applied) -> Result<usize, ReadError> {
     const EXTENDED: OwnerOptions = OwnerOptions { extended_types: true, emulate_353: false };
     let view = applied.tree.view();
     let lost: Vec<SessionId> =
         view.ephemeral_sessions().filter(|session| !applied.sessions.contains_key(session)).collect();
     let count = |session: &SessionId| view.ephemeral_count_of(*session);
-    // A session id from server 255 starts with 0xff, like the `ephemeralOwner` of a TTL znode. It is still not mistaken
-    // for a TTL, because its 0xff is followed by a timestamp, not by 16 zero bits.
+    // This check does not mistake a session of server 255 for a TTL, although both `ephemeralOwner` values start with
+    // 0xff. In a TTL, 16 zero bits follow the 0xff. In a session id, a timestamp follows it.
     let ttls = lost.iter().filter(|session| OwnerKind::of(session.0, EXTENDED) == OwnerKind::Ttl).map(count).sum();
     if ttls > 0 {
         return Err(ReadError::TtlDisabled(ttls));

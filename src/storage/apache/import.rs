@@ -1,8 +1,8 @@
 //! Imports the state of an Apache ZooKeeper server by writing it to this server's empty data folder.
 //!
-//! The state is installed like a snapshot from a leader. The import takes effect when the first log segment gets its
-//! final name. If the power fails before that, this server's folder has no data, and the next start repeats the import.
-//! The epochs are saved before the state, so that the server cannot forget an epoch that it has accepted from a leader.
+//! The import first saves the epochs, so that the server cannot forget an epoch that it has accepted. It then installs
+//! the state like a snapshot from a leader. The import takes effect when the first log segment gets its final name.
+//! After a power failure before that point, the folder has no data, and the next start repeats the import.
 
 use super::folder::Found;
 use super::origin::{self, Origin, Standing};
@@ -34,9 +34,10 @@ pub struct Import {
     pub apache: Standing,
 }
 
-/// Writes the imported state to our folder. `log` is our log, which must be empty. `log_ids` are two random log ids.
-/// The first is used only to open the empty log. The second identifies the new log, which starts after the imported
-/// state.
+/// Writes the imported state to this server's data folder. `log` is the existing log in that folder, and must be empty.
+/// The import replaces it with a new log, which starts after the imported state.
+///
+/// `log_ids` holds two random ids. The first is used only to open the empty log. The second identifies the new log.
 ///
 /// # Errors
 /// If the disk fails. Our folder then holds either all of the imported data or none of it.
@@ -62,8 +63,9 @@ pub fn install(
     origin::save(disk, &Origin { apache, own })
 }
 
-/// Replaces the state stored in `log` with `source`, and starts a new log with the id `log_ids[1]`. After `Ok(Err(_))`,
-/// the old state is unchanged. After `Err(_)`, the disk may hold either the old or the new state.
+/// Replaces the state stored in `log` with `source`, and starts a new log with the id `log_ids[1]`. The result
+/// distinguishes two kinds of failure. `Ok(Err(_))` means that the installation failed and the old state is unchanged.
+/// `Err(_)` means that the disk may hold either the old or the new state.
 pub(super) fn install_state(
     disk: &mut dyn Disk,
     source: ImageSource,

@@ -1,8 +1,10 @@
 //! Apache's own formats: the snapshot that a leader sends to a learner, and the files of a data folder.
 //!
-//! After a SNAP packet the leader sends its whole state (`SerializeUtils.serializeSnapshot`) and a signature
-//! (`LearnerHandler`). There is no header, checksum or digest, and the zxid is in the packet. In the layout below,
-//! "list" means an ACL:
+//! After a SNAP packet, the leader sends its whole state (`SerializeUtils.serializeSnapshot`). It then sends the fixed
+//! string "BenWasHere" as a signature (`LearnerHandler`). This data has no header, checksum or digest. Its zxid is in
+//! the SNAP packet.
+//!
+//! The data has the following layout, in which "list" means an ACL:
 //!
 //! ```text
 //! i32 sessions, each: i64 id, i32 timeout in ms
@@ -17,9 +19,11 @@
 //!
 //! Apache's `snapshot.<zxid>` file holds the same data up to the "/", between a header and a checksum.
 //!
-//! A snapshot that our leader sends holds the exact state at the zxid of the SNAP packet. Apache's snapshots are fuzzy:
-//! they may also contain later changes. An Apache leader sends these changes again after the snapshot, as idempotent
-//! transactions. In two cases, replaying those transactions is not enough. [`SnapReader`] describes and handles both.
+//! A snapshot from our leader holds the exact state at the zxid of the SNAP packet. A snapshot from an Apache leader is
+//! fuzzy: it may also contain later changes. The Apache leader then sends these changes again as idempotent
+//! transactions, and the learner replays them.
+//!
+//! In two cases, the replay alone does not produce the correct state. [`SnapReader`] describes and handles both.
 
 mod bytes;
 pub mod dump;

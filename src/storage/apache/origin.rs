@@ -1,8 +1,8 @@
 //! Decides whether Apache's folder or ours has the newest data.
 //!
-//! The file `origin` in our folder summarizes Apache's folder at the last import or export. If Apache's folder still
-//! fits that summary at startup, Apache has not run since. Otherwise [`decide`] compares both folders, so that a stale
-//! one is never used silently.
+//! Each import or export saves a summary of Apache's folder in the file `origin`, which is in our folder. At startup,
+//! the server checks Apache's folder against that summary. A match means that Apache has not run since the import or
+//! export. Otherwise [`decide`] compares the two folders, so that the server never silently uses the stale one.
 //!
 //! ```text
 //!  offset size
@@ -78,7 +78,8 @@ impl Standing {
         self.last() <= other.last() && self.time_ms() <= other.time_ms()
     }
 
-    /// Whether this folder ends with the same log record as `earlier` or, if it has no log, with the same snapshot.
+    /// Whether this folder ends with the same log record as `earlier`. If this folder has no log, the two folders'
+    /// snapshots are compared instead.
     fn has_end_of(&self, earlier: &Self) -> bool {
         match self.log_end {
             Some(_) => self.log_end == earlier.log_end,
@@ -97,8 +98,8 @@ impl Standing {
 pub struct Origin {
     /// A summary of Apache's folder at the time when this file was saved.
     pub apache: Standing,
-    /// The last zxid in this server's data folder when the `origin` file was saved. It is [`OTHER_STATE`] if that
-    /// folder and Apache's held different states at that time.
+    /// The last zxid in this server's data folder when the `origin` file was saved. If Apache's folder did not hold the
+    /// same state at that time, the value is [`OTHER_STATE`] instead.
     pub own: Zxid,
 }
 
@@ -230,9 +231,11 @@ pub fn save(disk: &mut dyn Disk, origin: &Origin) -> Result<(), StorageError> {
     epochs::replace_file(disk, NAME, block)
 }
 
-/// Saves the decision to use this server's own data folder instead of Apache's. An ensemble member keeps the higher of
-/// the two folders' accepted epochs. Set `in_doubt` if Apache may have acknowledged transactions that this server's
-/// folder lacks. The disk must have no operation in progress.
+/// Saves the decision to use this server's own data folder instead of Apache's. Each folder has an accepted epoch, and
+/// an ensemble member keeps the higher one.
+///
+/// Set `in_doubt` if this server's folder may lack transactions that Apache has acknowledged. No disk operation may be
+/// in progress during this call.
 ///
 /// # Errors
 /// If the disk fails.

@@ -96,8 +96,8 @@ pub struct SnapReader {
     sessions: BTreeMap<SessionId, i32>,
     lists: BTreeMap<i64, AclId>,
     closed_list: Option<AclId>,
-    /// The paths of the znodes that are skipped while loading. They are created later, when their transactions are
-    /// replayed.
+    /// The paths of the znodes that the loader skips. Apache's snapshots are fuzzy, so they can contain znodes that
+    /// were created after the snapshot's zxid. Replaying the log creates the skipped znodes later.
     left_out: BTreeSet<Box<str>>,
     section: ReadSection,
     /// Progress through an ACL that has only partly arrived: the bytes scanned and the number of entries left.
@@ -154,9 +154,12 @@ impl SnapReader {
         }
     }
 
-    /// Creates a reader for a snapshot file. The caller will replay transactions up to the zxid `followed_through`. A
-    /// fuzzy snapshot may contain znodes that were created after `followed_through`. The reader loads those znodes,
-    /// because no replayed transaction would create them.
+    /// Creates a reader for a snapshot file taken at `zxid`. The caller will then replay the log up to
+    /// `followed_through`.
+    ///
+    /// The snapshot is fuzzy, so it may contain znodes that were created after `zxid`. The reader skips such a znode if
+    /// the replay will create it again. It keeps a znode created after `followed_through`, because the replay stops too
+    /// early to create it.
     pub fn of_file(options: tree::Options, zxid: Zxid, followed_through: Zxid, limits: Limits) -> Self {
         Self { followed_through, is_signed: false, ..Self::new(options, zxid, limits) }
     }

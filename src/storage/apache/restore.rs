@@ -1,8 +1,11 @@
 //! Replaces a stopped server's data with one of Apache's snapshot files, for the admin command `restore`.
 //!
-//! The state is installed in the same way as a snapshot from a leader, so the replaced files are kept for the operator.
-//! On an ensemble member, the current epoch is also reset to zero, and the history id is derived from the snapshot file
-//! ([`HistoryId::after_restore`]). As a result, the member follows only a leader that was restored from the same file.
+//! The file is installed in the same way as a snapshot from a leader. In particular, the old data files are kept for
+//! the operator.
+//!
+//! A restored ensemble member must follow only a leader that was restored from the same file. The restore therefore
+//! derives the member's history id from the file ([`HistoryId::after_restore`]). It also resets the member's current
+//! epoch to zero.
 //!
 //! The caller must keep the snapshot file and the [`Plan`] until [`install`] has succeeded. After a crash, the caller
 //! must call `install` again with them.
@@ -84,8 +87,8 @@ impl State {
         if tree.view().znode("/zookeeper").is_none() {
             return Err(unusable("it has no znode /zookeeper".to_owned()));
         }
-        // Reserved znodes must be persistent. Otherwise the server would delete them, and a member cannot start without
-        // `/zookeeper`.
+        // Reject a snapshot in which a reserved znode is not persistent, because the server would eventually delete
+        // that znode. If it deleted `/zookeeper`, an ensemble member could no longer start.
         let is_temporary =
             |path: &&str| tree.view().znode(path).is_some_and(|znode| znode.persisted().ephemeral_owner != 0);
         if let Some(path) = RESERVED.into_iter().find(is_temporary) {
@@ -96,8 +99,8 @@ impl State {
         tree.apply(&header, &Txn::Error { err: ErrorCode::OK }, &mut Vec::new());
         // Clear the configuration, which may list another ensemble's members. A member writes its own at startup.
         tree.set_config(b"", Zxid::ZERO, WallTime(0), &mut Vec::new());
-        // Withdraw the key from which this server derives session passwords. The snapshot may hold sessions that
-        // Apache's server created, and their passwords are not derived from that key.
+        // Stop deriving session passwords from the session key, and use Apache's algorithm instead. The snapshot may
+        // hold sessions that an Apache server created, and Apache does not use that key for its passwords.
         tree.change_session_key(KeyChange::Withdraw);
         let mut applied = Applied::new(tree, sessions);
         end_lost_sessions(&mut applied).map_err(|error| unusable(error.to_string()))?;
@@ -128,8 +131,8 @@ pub fn fingerprint(view: &View) -> u64 {
 /// Replaces the state stored in `log` with `state`. `epochs` are the server's saved epochs, or `None` on a standalone
 /// server.
 ///
-/// The new log gets the id `plan.log_id`. The parameter `log_id` is a random id that is given to the old log only if
-/// that log is empty.
+/// The new log gets the id `plan.log_id`. The separate parameter `log_id` is a random id for the old log. It is needed
+/// only if the old log is empty and so has no id yet.
 ///
 /// # Errors
 /// If the disk fails. In that case, the server must not start until `install` has been called again and has succeeded.
@@ -144,7 +147,8 @@ pub fn install(
     let State { mut tree, sessions, .. } = state;
     let zxid = tree.view().zxid();
     if let Some(epochs) = epochs {
-        // Raise the accepted epoch to that of the new state, or recovery would reject the log. Never lower it.
+        // Recovery rejects a log whose epoch is higher than the accepted epoch. So raise the accepted epoch to at least
+        // the new state's epoch. The accepted epoch must never decrease.
         let accepted = epochs.accepted.max(epochs.current).max(zxid.epoch());
         epochs::save(disk, EpochChange { accepted: Some(accepted), history: None, ..epochs.into() })?;
     }
@@ -158,8 +162,8 @@ pub fn install(
         }
     }
     if epochs.is_some() {
-        // Save the history id with `epochs::save_history`, which returns an error if the disk is full. `epochs::save`
-        // would silently keep the old id in that case.
+        // Save the history id separately, so that a full disk causes an error. `epochs::save` could save the id too,
+        // but on a full disk it silently keeps the old id.
         epochs::save_history(disk, plan.history)?;
         epochs::save(disk, EpochChange { current: Some(Epoch(0)), in_doubt: Some(false), ..EpochChange::default() })?;
     }

@@ -1,5 +1,6 @@
 //! Reads Apache's `snapshot.<zxid>` files (`FileSnap`). The file's body has the same format as the state that a leader
-//! sends after a SNAP packet. It lacks only the final signature, "BenWasHere". The file layout is:
+//! sends after a SNAP packet. The only difference is that the file omits the final signature, "BenWasHere". The file
+//! layout is:
 //!
 //! ```text
 //! i32 "ZKSN", i32 version 2, i64 -1
@@ -59,8 +60,9 @@ pub(super) fn read(
 /// Reads an uncompressed snapshot file from a stream. It needs memory only for the tree, one record and a 256 KiB
 /// buffer.
 ///
-/// The caller replays the log from `zxid` up to `log_end`. Apache's snapshots are fuzzy, so the file may contain znodes
-/// that were created in that range. These znodes are not loaded, because the replay creates them.
+/// This function skips znodes that were created after `zxid`, up to `log_end`. The file may contain such znodes,
+/// because Apache's snapshots are fuzzy (taken while the tree changes). The caller replays that range of the log
+/// afterwards, and the replay creates them.
 ///
 /// `name` appears in errors. `progress` receives the number of bytes read.
 ///

@@ -1,5 +1,6 @@
-//! Apache ZooKeeper's own Java classes generated the fixture (see `tests/apache_snapshot`). The tests in
-//! `tests/apache_snapshot.rs` check the other direction: that those classes can read our output.
+//! These tests check that this server can read Apache's output. They use a fixture that Apache ZooKeeper's own Java
+//! classes generated (see `tests/apache_snapshot`). The tests in `tests/apache_snapshot.rs` check the other direction:
+//! that those classes can read our output.
 
 use std::fmt::Write;
 
@@ -265,7 +266,8 @@ fn changes_newer_than_the_snapshot_zxid_are_left_to_transaction_replay() {
     drop(tree.create_version());
 }
 
-/// The writer puts parents before their children in a tree of any width and depth, even if it pauses after any znode.
+/// The snapshot writer must put each parent before its children, however wide or deep the tree is. This order must also
+/// hold when the writer pauses between znodes.
 #[test]
 fn a_wide_and_deep_tree_round_trips() {
     let mut tree = Tree::new(options());

@@ -151,19 +151,20 @@ impl TxnLog {
         }
     }
 
-    /// Skips the invalid record that [`Self::look`] has examined, by moving to its last byte. Returns whether that
-    /// record was written completely.
+    /// Skips the invalid record that [`Self::look`] has just found, and stops on the record's last byte. Returns true
+    /// if the record was written completely, which rules out a torn write.
     ///
-    /// The record is skipped only if its length can be determined. The skip keeps the search for the next record from
-    /// scanning this record's data. That data comes from a client and may resemble a record.
+    /// Without the skip, the search for the next record would scan this record's data. That data comes from a client,
+    /// and could be mistaken for a record. However, the skip is only possible if this record's length can be
+    /// determined.
     fn skip_bad_record(&mut self) -> bool {
         let Some((head, rest)) = self.buffer[self.at..].split_first_chunk::<HEAD_LEN>() else { return false };
         let (sum, Some(len)) = decode_head(head) else { return false };
         let rest = &rest[..rest.len().min(len + 1)];
         let is_marked = rest.get(len) == Some(&END);
         if !begins_like_transaction(rest) {
-            // The data does not look like a transaction, so the length may be corrupted too. Skipping that many bytes
-            // could miss later records.
+            // Do not skip this record. Its data does not look like a transaction, so its length field may be corrupted
+            // too. A skip by a wrong length could jump over valid records.
             return is_marked;
         }
         let real_len = len_by_checksum(rest, sum);
@@ -294,8 +295,8 @@ fn begins_like_transaction(bytes: &[u8]) -> bool {
     TxnHeader::decode(&mut Reader::new(bytes)).is_ok_and(|header| header.zxid > Zxid::ZERO && is_known(header.op))
 }
 
-/// Finds the length of a record whose length field is corrupted. Searches for an end marker whose preceding bytes have
-/// the checksum `sum`.
+/// Finds the true length of a record whose length field is corrupted. Each byte that looks like an end marker is a
+/// possible end of the record. The record ends at the first one where the checksum of all preceding bytes equals `sum`.
 fn len_by_checksum(bytes: &[u8], sum: u64) -> Option<usize> {
     let (mut running, mut summed) = (Adler32::new(), 0);
     (0..bytes.len()).filter(|&at| bytes[at] == END).find(|&at| {

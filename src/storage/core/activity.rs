@@ -14,8 +14,8 @@ pub(super) struct Activity {
     /// When the last frame was submitted.
     appended_at: Option<Instant>,
     has_appended_since_tick: bool,
-    /// Whether the core was idle between the last two ticks. Idle means that it had no frame to write in that interval,
-    /// and that no snapshot was in progress at the end of the interval.
+    /// Whether the log core had nothing to do between the last two ticks. It had no frame to write in that interval,
+    /// and no snapshot was in progress at the second tick.
     has_rested: bool,
 }
 

@@ -50,8 +50,8 @@ pub(super) struct BackgroundSlot {
     in_flight: Option<Background>,
     /// When the last operation was submitted.
     submitted_at: Option<Instant>,
-    /// Whether a slice (one short step of background work) may still run before the next frame. Under load, each frame
-    /// allows one slice.
+    /// Whether one short step of background work (a slice) may still run before the next frame is written. Under load,
+    /// the log core runs at most one slice per frame.
     has_slice: bool,
     /// Whether the log core should try to start background work before it submits the next frame.
     is_turn_due: bool,
@@ -98,9 +98,9 @@ impl BackgroundSlot {
 }
 
 impl LogCore {
-    /// Whether a slice (one short step of background work) may run now. While frames are being written, each frame
-    /// allows one slice. There is no limit if no batch is queued or being written, or if the next frame waits for disk
-    /// space or for a snapshot.
+    /// Whether a slice (one short step of background work) may run now. While the log is busy, only one slice may run
+    /// per frame. This limit is lifted while no batch is queued or being written. It is also lifted while the next
+    /// frame waits for disk space or for a snapshot.
     fn slice_allowed(&self) -> bool {
         self.background.has_slice
             || self.frames.is_refused()
@@ -156,8 +156,9 @@ impl LogCore {
             return Ok(false);
         }
         let again = self.do_snapshot(disk)?;
-        // During a pause in the background work, with no frame in flight, no I/O completion will wake the caller.
-        // Return `true` in that case. The caller then calls `step` again, so the work resumes after the pause.
+        // Return `true` while background work is pausing and no frame is in flight. This makes the caller call `step`
+        // again, so that the work resumes after the pause. With `false`, the caller would wait for an I/O completion
+        // that never comes.
         let is_resting = self.background.is_free()
             && self.is_quiet()
             && match self.snapshots.job() {
@@ -178,8 +179,9 @@ impl LogCore {
             }
             Background::SnapshotRead => self.complete_snapshot_read(block, result),
             Background::PurgeRemove => self.complete_purge_remove(result),
-            // Ignore an out-of-space error when writing the marker or syncing a zero-filled segment. The marker only
-            // helps to detect corruption, and zero-filling only speeds up appends.
+            // Two operations may fail on a full disk without harm: writing the marker, and syncing a zero-filled
+            // segment. The marker only helps to detect corruption, and zero-filling only speeds up appends. So ignore
+            // those errors.
             Background::Marker(marker) if is_full => {
                 self.buffers.keep(block);
                 self.marker.complete(&marker);

@@ -206,8 +206,8 @@ impl LogCore {
 
     /// Syncs the log unless it is already synced through the given zxid. Returns whether an operation was started.
     ///
-    /// The target is a fixed zxid, not the current end of the log. Under sustained load the end keeps moving, so the
-    /// log would never count as synced.
+    /// The caller passes a fixed zxid because the end of the log keeps moving under sustained load. A caller that
+    /// waited for the whole log to be synced might wait forever.
     pub(super) fn sync_log(&mut self, disk: &mut dyn Disk, through: Zxid) -> Result<bool, DiskError> {
         if self.frames.synced == self.frames.durable || self.frames.synced.zxid >= through {
             return Ok(false);

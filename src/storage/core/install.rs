@@ -1,8 +1,8 @@
 //! Replaces the whole state with a snapshot from the leader. The replacement takes effect atomically when a new segment
 //! is renamed into place ([`super::new_segment`]).
 //!
-//! Before that rename, the snapshot must be durable under a separate name ([`installed_name`]), so that it cannot
-//! conflict with the old log's snapshots.
+//! The snapshot must be durable before that rename. It is written under a special name ([`installed_name`]), so that it
+//! cannot conflict with the old log's snapshots.
 
 use super::LogCore;
 use super::interface::{Options, Report};
@@ -33,9 +33,9 @@ impl LogCore {
     ) -> Result<(), StorageError> {
         self.close_for_rewrite(disk)?;
         if is_foreign {
-            // The folder keeps the files of only one replaced state, so first remove the files kept from an earlier
-            // replacement. If they stayed and the power failed, recovery would keep them and delete the files of the
-            // state being replaced now.
+            // First delete the files that an earlier replacement kept for the operator. The folder keeps only one
+            // replaced state, and that must now be the current state. If the earlier files stayed and the power failed,
+            // recovery would keep them and delete the current state's files.
             self.drop_kept(disk)?;
         }
         match replace(disk, zxid, log_id, &self.options)? {
@@ -70,8 +70,9 @@ fn replace(disk: &mut dyn Disk, zxid: Zxid, log_id: u64, options: &Options) -> R
         Err(StorageError::Disk(error @ DiskError::Full { .. })) => return Ok(Rewritten::NoRoom(error)),
         begun => begun?,
     }
-    // The new segment is in place, so the old state is no longer valid. The remaining steps can still fail on a full
-    // disk, because even directory updates need space. Such a failure does not restore the old state.
+    // From here on there is no way back: the new segment exists, so the old state is invalid. The remaining steps can
+    // still fail on a full disk, because even directory updates need space. The old state stays invalid after such a
+    // failure.
     disk.sync_directory()?;
     let is_void =
         |name: &str| snapshot_zxid(name).is_some() || segment_sequence(name).is_some_and(|other| other != sequence);

@@ -24,11 +24,12 @@ pub struct Options {
     pub record_len_max: usize,
     /// Whether a batch is acknowledged only when it would survive a power failure (`forceSync`).
     ///
-    /// If `force_sync` is off, a power failure may lose the most recent acknowledged writes. If only the end of the log
-    /// is lost, recovery does not notice the loss. If a later write survived and an earlier one did not, recovery fails
-    /// and reports the position. The operator then decides which records to give up, or empties an ensemble member's
-    /// directory so that it gets the whole state from the others. A killed process loses nothing, whether `force_sync`
-    /// is on or off.
+    /// If `force_sync` is off, a power failure may lose the most recent acknowledged writes. A killed process loses
+    /// nothing with either setting.
+    ///
+    /// Recovery does not notice if only the end of the log is lost. But if there is a gap before a surviving write,
+    /// recovery fails and reports the position. The operator must then decide which records to give up. For an ensemble
+    /// member, the operator can instead empty the directory, so that the member gets the whole state from the others.
     pub force_sync: bool,
     /// The number of snapshots to keep (`autopurge.snapRetainCount`), or 0 to keep all. The log after the oldest kept
     /// snapshot is kept too.
@@ -65,8 +66,9 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Clamps the lengths to consistent values. A segment must hold at least two maximum-length records, and may not
-    /// exceed [`SEGMENT_LEN_MAX`]. Records are therefore limited to [`RECORD_LEN_MAX`].
+    /// Clamps the segment length and the maximum record length, so that a segment can hold two records of maximum
+    /// length. A segment is at most [`SEGMENT_LEN_MAX`] bytes long, which in turn limits a record to
+    /// [`RECORD_LEN_MAX`].
     #[must_use]
     pub fn checked(mut self) -> Self {
         self.record_len_max = self.record_len_max.min(RECORD_LEN_MAX);
@@ -76,9 +78,8 @@ impl Options {
         self
     }
 
-    /// Increases the segment length so that the log always has room for a batch with one record of maximum length, plus
-    /// another `bytes` bytes. If the current segment is full, this guarantee holds only if the log can allocate a new
-    /// segment.
+    /// Increases the segment length, if necessary, to make room for a batch with one record of maximum length, plus
+    /// `bytes` more bytes. The log can still run out of room if it cannot allocate the next segment.
     #[must_use]
     pub fn with_room_besides(mut self, bytes: u64) -> Self {
         self = self.checked();
@@ -87,9 +88,9 @@ impl Options {
         self.checked()
     }
 
-    /// Allows shorter segments when disk space is low. Even with the shortest segments, the log can accept one record
-    /// of `record_len` bytes plus a reserve of `besides` bytes. This holds no matter how full the previous segment is.
-    /// A record that is longer than `record_len` gets a longer segment.
+    /// Lets the log create shorter segments when disk space is low. The arguments determine the minimum segment length.
+    /// The log must always have space for one record of `record_len` bytes plus `besides` spare bytes, however full the
+    /// previous segment is. For a record longer than `record_len`, the log creates a longer segment.
     #[must_use]
     pub fn with_short_segments(mut self, record_len: usize, besides: u64) -> Self {
         let record_len = record_len.min(self.record_len_max);
@@ -111,8 +112,9 @@ impl Options {
         share.clamp(self.segment_len_min(), self.segment_len)
     }
 
-    /// The maximum [`Batch::cost`] of one batch. Callers must keep batches within this limit. The log is guaranteed to
-    /// admit such a batch eventually, no matter how full its segments are.
+    /// The maximum [`Batch::cost`] of one batch. Callers must keep batches within this limit. A batch within the limit
+    /// may have to wait for space, but the log will accept it eventually. This holds no matter how full the existing
+    /// segments are.
     pub fn batch_cost_max(&self) -> u64 {
         self.segment_len - SEGMENT_HEADER_LEN as u64 - self.waste_max()
     }
@@ -141,9 +143,11 @@ pub enum Command {
     /// Write this version of the tree as a snapshot. The result is [`Report::SnapshotDone`] or
     /// [`Report::SnapshotFailed`].
     Snapshot(Box<dyn SnapshotSource>),
-    /// Truncate the log after the last record whose zxid is at most `to`. Runs after all earlier appends. The caller
-    /// must not append until [`Report::Truncated`], and then only records after the truncation point. A snapshot in
-    /// progress is canceled without a report. Use [`crate::storage::recovery::reload`] to get the resulting state.
+    /// Remove all log records whose zxid is above `to`. This command runs after all earlier appends. It cancels a
+    /// snapshot in progress, without a report.
+    ///
+    /// The caller must wait for [`Report::Truncated`] before it appends again. The new records must have higher zxids
+    /// than the last remaining record. Use [`crate::storage::recovery::reload`] to get the resulting state.
     Truncate {
         /// The truncation removes every record with a higher zxid than this one.
         to: Zxid,
@@ -151,9 +155,9 @@ pub enum Command {
     /// Save the epochs. This command runs after all earlier appends, so the history becomes durable before the epochs
     /// do (ZOOKEEPER-4643). [`Report::EpochsSaved`] confirms the save.
     SaveEpochs(EpochChange),
-    /// Replace the whole state with a snapshot from the leader, and start a new log after it. The caller must not
-    /// append until [`Report::Installed`] or [`Report::InstallFailed`]. A snapshot in progress is canceled without a
-    /// report.
+    /// Replace the whole state with a snapshot from the leader, and start a new log after that snapshot. The caller
+    /// must wait for [`Report::Installed`] or [`Report::InstallFailed`] before it appends again. If the log core is
+    /// writing a snapshot of its own, it cancels that snapshot without a report.
     Install {
         /// The snapshot.
         source: Box<dyn SnapshotSource>,
@@ -182,8 +186,9 @@ pub enum Report {
         /// How long the disk took to write the frame whose last record is `through`.
         took: Took,
     },
-    /// Grants log space. The caller adds up the [`Batch::cost`] of all batches that it has admitted since the core was
-    /// opened. It may admit a batch as long as this sum stays at or below `admit_through`.
+    /// Tells the caller how much log space it may use. The caller keeps a running total of the [`Batch::cost`] of the
+    /// batches that it admits to the log. The total starts when the log core is opened, and must not exceed
+    /// `admit_through`.
     ///
     /// Normally the limit only grows. It can decrease after [`Report::Truncated`], [`Report::Installed`] and
     /// [`Report::InstallFailed`], or if a write to preallocated blocks ran out of space. Even after a decrease, the
@@ -203,15 +208,15 @@ pub enum Report {
         /// The cause.
         error: StorageError,
     },
-    /// The log is durably truncated, or there was nothing to truncate. The caller's sum of admitted batch costs
-    /// restarts from zero, and so does the limit on that sum. The caller must not append before the next
-    /// [`Report::Room`].
+    /// The log is durably truncated, or there was nothing to truncate. The accounting of log space now starts over. The
+    /// caller must reset the total cost of its admitted batches to zero, and also its limit (`admit_through`). It must
+    /// not append until the next [`Report::Room`] grants new space.
     Truncated {
         /// The last record that remains in the log.
         through: Zxid,
     },
     /// The log cannot be truncated, because the disk is full or the history before `to` is not available. The log is
-    /// unchanged. Like an empty server, this server needs a snapshot from the leader.
+    /// unchanged. This server must get a snapshot from the leader instead.
     TruncateImpossible {
         /// The requested truncation point.
         to: Zxid,
@@ -232,14 +237,16 @@ pub enum Report {
         /// The cause.
         error: StorageError,
     },
-    /// The snapshot is durable and has replaced the whole state. As after [`Report::Truncated`], the total cost of
-    /// admitted batches and the limit on that cost restart from zero.
+    /// The snapshot is durable and has replaced the whole state. The accounting of log space starts over, as after
+    /// [`Report::Truncated`]. The caller's sum of admitted batch costs returns to zero, and so does the limit on that
+    /// sum.
     Installed {
         /// The snapshot's zxid. The log continues after it.
         zxid: Zxid,
     },
-    /// The snapshot was not installed, because there is no space for it. The state and the accounting of log space are
-    /// unchanged. The next [`Report::Room`] may grant less space than the previous one.
+    /// The snapshot was not installed, because there is no space for it. The server keeps its old state, and the
+    /// running total of admitted log space is not reset. However, the next [`Report::Room`] may grant less space than
+    /// the previous one.
     InstallFailed {
         /// The snapshot's zxid.
         zxid: Zxid,

@@ -3,12 +3,13 @@
 //! The files get the suffix `.replaced`, so that recovery ignores them. To use them, copy them to a separate directory
 //! and remove the suffix from the copies.
 //!
-//! Snapshots from the leader may replace the state several times. Normally only the first replaced state is kept,
-//! because the later states came from the leader. There is one exception: if a snapshot's history is unrelated to the
-//! local one, the state that it replaces is kept. Any state that was kept earlier is then removed.
+//! The server keeps at most one replaced state, even if it installs several snapshots from the leader. Normally it
+//! keeps the state that was replaced first, because the later states came from the leader anyway. The exception is when
+//! a snapshot's history is unrelated to the local history. The server then removes any state that it kept earlier, and
+//! keeps the state that this snapshot replaces.
 //!
-//! The kept state is removed after two more snapshots, or when the disk is full. A state that is too large is not kept
-//! at all.
+//! The `.replaced` files are removed once the server has written two more snapshots, or earlier if the disk fills up.
+//! If the replaced files are too large in total, they are not kept at all.
 //!
 //! If the power fails while the files are being renamed, only some of them have the suffix. The next startup adds the
 //! suffix to the remaining files of the replaced log.
@@ -25,21 +26,20 @@ use crate::storage::snapshot::format::snapshot_zxid;
 /// The suffix of the files that are kept after a snapshot has replaced them.
 pub const KEPT_SUFFIX: &str = ".replaced";
 
-/// When a snapshot from the leader replaces the old files, they are kept only if their total size is at most this many
-/// bytes.
+/// The maximum total size, in bytes, of the old files that are kept when the leader's snapshot replaces them. If they
+/// are larger, none of them is kept.
 const KEPT_BYTES_MAX: u64 = 16 << 30;
 
 /// The `.replaced` files are removed once this many snapshots have been written after the leader's snapshot.
 const LATER_SNAPSHOTS: usize = 2;
 
-/// Whether the file is a snapshot or a segment that was kept after a leader's snapshot replaced it.
+/// Whether `name` is the name of a snapshot or log segment, followed by the suffix `.replaced`.
 pub(super) fn is_kept(name: &str) -> bool {
     name.strip_suffix(KEPT_SUFFIX).is_some_and(|name| snapshot_zxid(name).is_some() || segment_sequence(name).is_some())
 }
 
-/// `void` lists obsolete files. This function keeps the files of at most one replaced log, by adding the suffix
-/// `.replaced` to their names. It removes all other files in the list. `own` is the id of the current log, whose
-/// obsolete files are always removed.
+/// Removes the obsolete files listed in `void`, but keeps those of at most one replaced log. The kept files get the
+/// suffix `.replaced`. Obsolete files of the current log are never kept; `own` is the id of that log.
 pub(super) fn set_aside(disk: &mut dyn Disk, void: &[FileEntry], own: Option<u64>) -> Result<(), StorageError> {
     let before = disk.list()?.into_iter().find(|entry| is_kept(&entry.name));
     let mut kept = match &before {
@@ -91,8 +91,8 @@ impl Kept {
 }
 
 impl LogCore {
-    /// Adds one to the number of snapshots written since the leader's snapshot was installed. When that number reaches
-    /// `LATER_SNAPSHOTS`, the kept files are purged.
+    /// Counts a snapshot that this server has written after installing the leader's snapshot. After `LATER_SNAPSHOTS`
+    /// such snapshots, it purges the old files that the leader's snapshot replaced.
     pub(super) fn count_later_snapshot(&mut self) {
         self.kept.later += 1;
         if self.kept.later >= LATER_SNAPSHOTS {
@@ -100,8 +100,8 @@ impl LogCore {
         }
     }
 
-    /// Immediately removes the `.replaced` files, which hold a state that a leader's snapshot replaced. The files of
-    /// another replaced state can then be kept.
+    /// Removes the `.replaced` files at once. They hold the state that this server had before it installed a leader's
+    /// snapshot. Only one such old state is kept at a time, so its files must go before another one is kept.
     pub(super) fn drop_kept(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         for FileEntry { name, .. } in disk.list()?.into_iter().filter(|entry| is_kept(&entry.name)) {
             disk.remove(&name)?;

@@ -10,9 +10,12 @@
 //! Group commit needs no timer. One frame is in flight at a time, and the batches that arrive meanwhile form the next
 //! frame. That frame is merged and checksummed while the disk is busy, so it can follow immediately.
 //!
-//! At most one background operation runs concurrently with the frame: preallocating or zero-filling a segment, writing
-//! part of a snapshot, a purge step or a marker write. Long work is split into short *slices*. Under load only one
-//! slice runs per frame, so an append never waits for more than one slice.
+//! While a frame is being written, at most one background operation runs. Such an operation preallocates or zero-fills
+//! a segment, writes part of a snapshot, or deletes old files. It may also update `log.marker`, which records how far
+//! the log is durable.
+//!
+//! Long work is split into short *slices*. Under load only one slice runs per frame, so an append never waits for more
+//! than one slice.
 //!
 //! Disk space is reserved in advance. Each batch has a *cost*, an upper bound for its size on disk. [`Report::Room`]
 //! gives the total cost up to which the caller may admit batches. The disk blocks for that amount are already
@@ -20,9 +23,10 @@
 //! report says so, and the log core tries again at every tick.
 //!
 //! A failed write or sync of the log is fatal. The one exception is a write that ran out of space, which is retried.
-//! After a fatal error, [`Report::Failed`] is the last report, and nothing more is acknowledged. Data in flight may or
-//! may not be on the disk, and a successful retry of a failed sync proves nothing. The only safe action is to restart
-//! and recover.
+//! After a fatal error, the log core sends [`Report::Failed`], and then reports and acknowledges nothing more.
+//!
+//! The only safe action is then to restart and recover, because the data in flight may or may not be on disk. Retrying
+//! a failed sync does not help: it can succeed even though the data was lost.
 //!
 //! Acknowledged blocks are never rewritten, so a torn write can only damage unacknowledged data.
 mod activity;
@@ -159,9 +163,9 @@ impl LogCore {
         self.activity.set_time(now);
     }
 
-    /// Returns the time left in the current pause of the background work (a snapshot or a purge). Returns `None` if
-    /// there is no such work, or if the caller has not supplied the current time with `tell_time`. Call this only when
-    /// no I/O is in flight.
+    /// Returns how much longer the background work (a snapshot or a purge) pauses before its next step. Returns `None`
+    /// if there is no such work. Also returns `None` until the caller has supplied the current time with `tell_time`.
+    /// Call this only when no I/O is in flight.
     pub fn rest(&self) -> Option<Duration> {
         let now = self.activity.now()?;
         match self.snapshots.job() {
@@ -172,8 +176,8 @@ impl LogCore {
         }
     }
 
-    /// The time at which the oldest operation in flight was submitted. The value comes from the caller, through
-    /// [`Self::tell_time`].
+    /// When the oldest operation in flight was submitted. The log core has no clock, so this is a time that the caller
+    /// passed to [`Self::tell_time`].
     pub fn working_since(&self) -> Option<Instant> {
         let append = self.activity.appended_at().filter(|_| self.is_appending());
         append.into_iter().chain(self.background.busy_since()).min()
@@ -251,9 +255,9 @@ impl LogCore {
     }
 
     fn try_step(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
-        // Background work normally starts while a frame is in flight. If the last frame completed before the work could
-        // start, start the work now, before the next frame. Without this rule, constant load would starve preallocation
-        // and snapshots.
+        // Background work (preallocation and snapshots) gets one turn per frame, so that constant load cannot starve
+        // it. The work normally starts while the frame is being written. If the write completed before the work could
+        // start, start the work now, before the next frame.
         let is_turn_first = self.background.take_turn() && !self.is_appending();
         if !is_turn_first && self.submit_append(disk)? {
             // Return before any background work, so that the caller collects the frame's completion without delay.

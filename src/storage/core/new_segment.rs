@@ -34,9 +34,11 @@ pub(super) fn unused_sequence(disk: &mut dyn Disk) -> Result<u64, DiskError> {
     Ok(last.unwrap_or(0).max(1) + 1)
 }
 
-/// Writes a segment that continues the log from the position `link` and holds `records`, if any. Then renames the
-/// segment into place atomically. The next directory sync makes the rename durable. If the disk is full, the log is
-/// unchanged.
+/// Creates a segment that continues the log from the position `link`. The segment holds `records`, if there are any. It
+/// is written under a temporary name and then renamed atomically. The rename becomes durable only with the next
+/// directory sync.
+///
+/// If the disk is full, the log stays unchanged.
 pub(super) fn begin_segment(
     disk: &mut dyn Disk,
     sequence: u64,
@@ -52,16 +54,18 @@ pub(super) fn begin_segment(
         None => base_frame(log_id, before),
     };
     let name = segment_name(sequence);
-    // Remove a segment that was preallocated under this number, to free its space. A power failure during the next
-    // steps can leave that old segment, a partly written new one, the complete new one, or no segment at all.
+    // A preallocated segment may already have this number. Remove it to free its space.
+    //
+    // A power failure during the next steps has four possible results. The preallocated segment remains, the new
+    // segment is partly written, the new segment is complete, or neither segment exists.
     remove_if_present(disk, &name)?;
     remove_if_present(disk, NEW_NAME)?;
     disk.sync_directory()?;
     let needed = (SEGMENT_HEADER_LEN + frame.len()) as u64;
     let mut len = options.segment_len_within(disk.free_bytes()).max(needed);
     let file = match disk.create(NEW_NAME, len) {
-        // Fall back to a segment that holds only this frame. The log continues in the next segment once the disk has
-        // space.
+        // The disk has no space for a segment of normal length, so create one that holds only this frame. Later records
+        // go into the next segment, once the disk has space for it.
         Err(DiskError::Full { .. }) => {
             len = needed;
             disk.create(NEW_NAME, len)?

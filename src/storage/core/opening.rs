@@ -78,7 +78,8 @@ impl LogCore {
         Ok(())
     }
 
-    /// Reopens the old log after a truncation or a snapshot installation has failed for lack of space.
+    /// Reopens the old log. Call this when there was not enough disk space to truncate the log or to install a
+    /// snapshot.
     pub(super) fn reopen_unchanged(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         let from = self.segments.in_use.last().map_or(self.frames.end.zxid, |&(_, base)| base);
         let mut log = UnrepairedLog::reread(disk, from)?;
@@ -118,10 +119,11 @@ fn open_prepared_segment(disk: &mut dyn Disk, tail: &LogTail, options: &Options)
     Ok(Next::Ready(segment))
 }
 
-/// Syncs the last two segments. If appends can continue at `end` in one of them, returns that segment.
+/// Syncs the last two segments. `end` is the end of the recovered log. Returns the segment that contains `end`, if it
+/// is one of the two and can take more appends.
 ///
-/// A killed process may leave unsynced data in the last segment. Recovery has accepted that data, so it must become
-/// durable. Without `force_sync`, the second to last segment may hold such data too.
+/// A killed process may leave unsynced data in the last segment. Recovery has already replayed that data, so it must
+/// become durable now. If `force_sync` is off, the second-to-last segment may hold unsynced data too.
 fn sync_newest_segments(disk: &mut dyn Disk, tail: &LogTail, end: Position) -> Result<Option<OpenSegment>, DiskError> {
     let mut current = None;
     for &(sequence, _) in tail.segments.iter().rev().take(2) {

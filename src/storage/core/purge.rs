@@ -9,8 +9,8 @@
 //!    the discards for all pieces to the device at once, at its next journal commit.
 //! 3. Remove the rest of the file.
 //!
-//! After it frees each piece, the purge pauses for a fixed time ([`REST`]). The pause is not measured in log frames or
-//! steps, because its length would then depend on the machine.
+//! The purge pauses for a fixed time ([`REST`]) after each piece. It does not wait for a fixed number of log writes
+//! instead, because their speed depends on the machine.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -33,8 +33,8 @@ const PIECE_LEN_MAX: u64 = 8 << 20;
 /// The pause after each purge step. A step frees one piece of a file, which takes about six I/O operations. The pause
 /// gives the device time for other I/O.
 const REST: Duration = Duration::from_millis(40);
-/// The shorter pause between steps while purging lags behind the writes. It applies if more data was written since the
-/// last step than one step normally frees.
+/// A shorter pause, which lets the purge catch up with heavy writes. It replaces `REST` when more than `PIECE_LEN`
+/// bytes have been written since the last step.
 const REST_BEHIND: Duration = Duration::from_millis(10);
 
 const SUFFIX: &str = ".purged";
@@ -126,8 +126,8 @@ impl LogCore {
         }
     }
 
-    /// Selects segments for deletion if the oldest snapshot covers all their records. Segments that another server
-    /// needs are kept, up to a size limit.
+    /// Selects the segments to delete: those whose records are all covered by the oldest snapshot. A segment is kept if
+    /// another server still needs it, but the total size of such segments is limited.
     fn choose_segments(&mut self) {
         let oldest = self.snapshots.on_disk[0];
         let kept_after = self.purge.kept_after.unwrap_or(Zxid::MAX);
@@ -212,9 +212,10 @@ impl LogCore {
         self.reports.push_back(Report::Purged { files });
     }
 
-    /// Handles the completion of an operation that frees a piece of a file. `left` is the number of bytes that remain.
-    /// Some file systems cannot free part of a file. That is harmless, because the purge finally removes the file,
-    /// which frees all its space.
+    /// Records that a piece of a purged file was freed, and that `left` bytes of the file remain.
+    ///
+    /// On some file systems the operation frees nothing, because they cannot free part of a file. The purge continues
+    /// anyway. Its last step removes the file, which frees all the space.
     pub(super) fn complete_purge_free(&mut self, left: u64) {
         if let Some((_, len)) = &mut self.purge.freeing {
             (*len, self.purge.needs_sync) = (left, true);

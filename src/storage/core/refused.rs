@@ -6,9 +6,9 @@
 //! failed write can leave nothing, the whole frame, or a torn write on the disk. All three are safe, because the frame
 //! was not acknowledged.
 //!
-//! After such a failure, the core frees space for the records that it has already admitted: it removes the preallocated
-//! next segment. It admits new records again only while a next segment exists, so that it can free space in the same
-//! way after another failure.
+//! After such a failure, the log core removes the preallocated next segment. This frees space for the records that the
+//! core has already accepted. From then on, the core accepts new records only while a next segment exists. If writing
+//! those records fails too, the core can free space in the same way.
 //!
 //! The core also stops filling preallocated blocks with zeros. On a copy-on-write file system, only the first write to
 //! a preallocated block is guaranteed to have space. That write should be a frame, not zeros.
@@ -23,13 +23,13 @@ use crate::storage::disk::{BlockBuf, Disk, DiskError, Operation};
 use crate::storage::log::format::segment_name;
 
 impl LogCore {
-    /// Handles an out-of-space error for the frame in flight. Also purges the files that are kept only for the operator
-    /// or for other servers, in order to free space.
+    /// Handles a frame write that failed for lack of disk space. The frame is kept for a retry. To free space, this
+    /// function purges the old files that only the operator or other servers might still need.
     pub(super) fn refuse_append(&mut self, append: Append, block: BlockBuf) {
         self.frames.write = FrameWrite::Refused(append, block);
         self.room.record_refused_write();
-        // Normally a failed preallocation triggers the purge. But no preallocation runs while the frame waits for
-        // space, so this function has to trigger the purge itself.
+        // Start the purge here. Normally a failed preallocation starts it, but the core attempts no preallocation while
+        // this frame waits for space.
         self.give_up_kept();
         self.purge_kept();
     }
@@ -77,8 +77,8 @@ impl LogCore {
         Ok(true)
     }
 
-    /// If the log is closing, drops a frame or batch that waits for space. This is safe because its records were never
-    /// acknowledged. Returns whether anything was dropped.
+    /// Drops the frames and batches that are waiting for disk space, but only while the log is closing. This is safe
+    /// because their records were never acknowledged. Returns whether anything was dropped.
     pub(super) fn drop_blocked_writes(&mut self) -> bool {
         let waits = self.frames.is_refused() || self.waits_for_segment();
         let ends = self.is_closing() && !self.room.may_retry() && self.background.is_free() && waits;

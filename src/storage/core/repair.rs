@@ -44,8 +44,8 @@ pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog, options: &Options
     }
     let mut repaired = clean_up_files(disk, log)?;
     if let Some(zxid) = log.snapshots.installed {
-        // Rename the installed snapshot only after the cleanup. Until then, an obsolete snapshot of the old log may
-        // still have the target name.
+        // The leader's snapshot still has its temporary name. Rename it only after the cleanup, because an obsolete
+        // local snapshot may occupy the final name until then.
         disk.rename(&installed_name(zxid), &snapshot_name(zxid))?;
         repaired.snapshots.push(zxid);
     }
@@ -86,8 +86,9 @@ fn clean_up_files(disk: &mut dyn Disk, log: &UnrepairedLog) -> Result<RepairedLo
         } else if log.is_obsolete(&entry.name) {
             void.push(entry);
         } else if let Some(zxid) = damaged {
-            // Rename the corrupted snapshot, so that it never counts toward `snapRetainCount`. If it kept its name, a
-            // later startup that does not read the file would count it as valid.
+            // Rename the corrupted snapshot, so that it never counts toward `snapRetainCount`. A later startup might
+            // not read this file, and so might not notice the corruption. Under its old name, the file would then count
+            // as a valid snapshot.
             match disk.rename(&entry.name, &damaged_name(zxid)) {
                 Ok(()) => leftovers.push(damaged_name(zxid)),
                 // The disk is too full even for a rename. Keep the old name, although a later start may then count this

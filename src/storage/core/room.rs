@@ -97,9 +97,9 @@ impl Room {
         self.reported = Reported::default();
     }
 
-    /// Resets the total of consumed log space to zero. The caller keeps its own total, and resets it when it receives
-    /// `Report::Truncated` or `Report::Installed`. The two totals stay consistent, because the caller appends nothing
-    /// while it waits for that report.
+    /// Resets the count of consumed log space to zero. The log core's caller keeps its own copy of this count. It
+    /// resets that copy later, when it receives `Report::Truncated` or `Report::Installed`. The caller appends nothing
+    /// in between, so the two counts still agree afterwards.
     pub(super) fn reset(&mut self) {
         self.consumed = 0;
         self.reported = Reported::default();

@@ -206,8 +206,8 @@ impl LogCore {
         let name = segment_name(sequence);
         let needed = self.frames.queue.front().map_or(0, segment_len_for);
         let mut len = self.options.segment_len_within(disk.free_bytes()).max(needed);
-        // If space is low, the first segment may be shorter than the usual minimum. Without any segment, clients could
-        // not even read, because starting a session needs a log write.
+        // If space is low, the first segment may be shorter than the usual minimum. A short segment is better than
+        // none: even a client that only reads needs a log write to start its session.
         let first = if self.segments.current.is_none() { FIRST_SEGMENT_LEN_MIN } else { u64::MAX };
         let least = self.options.segment_len_min().min(first);
         loop {
@@ -237,8 +237,8 @@ impl LogCore {
     }
 
     pub(super) fn complete_reserve(&mut self) {
-        // The directory must still be synced. The log core does that in its next step, because this function has no
-        // access to the disk.
+        // The new segment's file is synced, but its directory is not. This function has no access to the disk, so the
+        // log core syncs the directory in its next step.
         self.segments.next = match mem::replace(&mut self.segments.next, Next::Absent) {
             Next::Syncing(segment) => Next::Synced(segment),
             other => other,

@@ -4,8 +4,8 @@
 //! a final snapshot name was once complete on disk. The rename also waits until the log is durable up to the snapshot's
 //! zxid, so the log never ends before a snapshot.
 //!
-//! Only a verified snapshot triggers the removal of old files ([`super::purge`]). In ZOOKEEPER-3231, Apache counted
-//! corrupted snapshots and removed the only valid one.
+//! Only a verified snapshot triggers the removal of old files ([`super::purge`]). In ZOOKEEPER-3231, Apache kept the
+//! newest snapshots although they were corrupted, and removed the only valid one.
 //!
 //! A snapshot from the leader is written in the same way. After verification, [`super::install`] replaces the whole state
 //! with it.
@@ -22,22 +22,23 @@ use crate::storage::snapshot::format::{SnapshotInfo, SnapshotWriter, installed_n
 use crate::storage::snapshot::{SNAPSHOT_SLICE_LEN, SnapshotDone, SnapshotReader, SnapshotSource};
 use crate::time::Instant;
 
-/// The number of bytes written between two syncs. These intermediate syncs keep the final sync short if writes are
-/// cached.
+/// A snapshot file is synced each time this many bytes have been written to it. Otherwise cached writes could pile up,
+/// and the final sync would take a long time.
 const SYNC_EVERY: u64 = 8 << 20;
 
 /// The slice length in bytes for a snapshot from the leader. These slices can be large, because no log appends wait for
 /// them during the installation. They are still small enough for recovery to read each slice in one piece.
 const INSTALL_SLICE_LEN: usize = 240 << 10;
 
-/// The pause between snapshot slices while clients write. Slices delay clients, because a log sync also waits for
-/// snapshot data in the device cache. Each slice also competes with the log for the device. In a measurement, a running
-/// snapshot raised the clients' p99 latency by 16 % with a pause of 1 ms, and by 4 % with this pause.
+/// The pause between two slices of a snapshot while clients write. The pause is needed because each slice slows down
+/// the log, and thus the clients. A slice competes with the log for the device. A log sync must also wait for the
+/// snapshot data in the device cache.
+///
+/// With a pause of 1 ms, a snapshot raised the clients' measured p99 latency by 16 %. With 4 ms, the increase was 4 %.
 const REST: Duration = Duration::from_millis(4);
-/// A snapshot no longer pauses between slices once the log has grown too much during the snapshot. The log may grow by
-/// this many bytes for each byte of the snapshot written so far, plus [`LEEWAY`]. The total allowance is capped at
-/// [`LOG_GROWTH_BYTES_MAX`]. Growth is limited because the new part of the log uses disk space and must be replayed at
-/// the next start.
+/// How many bytes the log may grow for each byte that a running snapshot has written. [`LEEWAY`] is added to this
+/// allowance, and the total is capped at [`LOG_GROWTH_BYTES_MAX`]. If the log grows by more, the snapshot stops pausing
+/// between slices. Growth is limited because new log records use disk space, and the next start must replay them.
 const LOG_GROWTH_MAX: u64 = 4;
 const LEEWAY: u64 = 1 << 20;
 const LOG_GROWTH_BYTES_MAX: u64 = 256 << 20;
@@ -48,8 +49,8 @@ const LOG_GROWTH_RECORDS_MAX: u64 = 500_000;
 /// much log the next start must replay. Without throttling, a fully loaded server with 17 million znodes had to replay
 /// 10.8 million transactions.
 const SNAPSHOT_SHARE: u64 = 16;
-/// If more than this many bytes wait to be written, appends are not throttled, even during a snapshot. Throttling could
-/// make a follower fall so far behind that it needs a full snapshot from its leader.
+/// Appends are no longer throttled once more than this many bytes are queued for the log. Otherwise a follower could
+/// fall so far behind that it needs a full snapshot from its leader.
 const QUEUED_MAX: usize = 32 << 20;
 
 /// The snapshots in the directory, and the one that is being written.
@@ -219,22 +220,22 @@ impl LogCore {
         }
     }
 
-    /// Call this after a log frame is submitted. If the log has grown too much since the running snapshot began, the
-    /// next frame must wait until the snapshot makes progress.
+    /// Slows down log writes if the log has grown too much since the running snapshot began. The next frame must then
+    /// wait until more of the snapshot has been written. Call this after submitting each log frame.
     pub(super) fn lead_snapshot(&mut self, frame_len: usize) {
         let is_far_ahead = self.snapshots.job.as_ref().is_some_and(|job| {
             let (bytes, records) = (self.room.consumed() - job.log_before, self.frames.records - job.records_before);
             !job.is_install() && (bytes > LOG_GROWTH_BYTES_MAX || records > LOG_GROWTH_RECORDS_MAX)
         });
-        // Do not throttle appends if many batches are queued, because a leader may disconnect a follower that lags too
-        // far behind.
+        // If many batches are already queued, do not make them wait for the snapshot. On a follower, waiting would
+        // increase the lag, and the leader may disconnect a follower that lags too far.
         let has_to_hurry = || self.frames.queue.iter().map(|batch| batch.frame_len()).sum::<usize>() > QUEUED_MAX;
         self.snapshots.owed = if is_far_ahead && !has_to_hurry() { frame_len as u64 * SNAPSHOT_SHARE } else { 0 };
     }
 
-    /// Whether the next frame must wait for snapshot progress. Frames never wait while a control command, such as
-    /// saving a new leader's epochs, is queued. The command runs only after the frames queued before it, so delaying
-    /// those frames would delay the command too.
+    /// Whether the next frame must wait until the snapshot makes progress. Frames never wait while a control command is
+    /// queued, for example one that saves a new leader's epochs. Such a command runs only after all earlier frames are
+    /// written. Delaying the frames would therefore delay the command.
     pub(super) fn waits_for_snapshot(&self) -> bool {
         self.snapshots.owed > 0
             && !self.is_closing()

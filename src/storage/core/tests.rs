@@ -247,7 +247,8 @@ fn space_is_granted_before_use_and_again_when_the_disk_is_no_longer_full() {
     rig.settle();
     let mut refused = 0;
     while refused < 3 {
-        // Append only if the granted space fits another batch of 20 records, which needs less than 32 KiB.
+        // The next batch has 20 records and needs less than 32 KiB. Append it only if the log core has granted that
+        // much space.
         let (admit_through, full) = rig.room();
         if rig.cost + (32 << 10) > admit_through {
             assert!(full, "the disk only has space for three segments");
@@ -398,7 +399,8 @@ fn snapshots_are_complete_and_old_files_are_purged_after_them() {
     assert!(tail_of(&rig.disk, Zxid::ZERO).is_err());
 }
 
-/// A segment is removed if and only if the next segment begins at or before the zxid of the oldest retained snapshot.
+/// The purge removes exactly the segments that the oldest retained snapshot does not need. A segment is not needed if
+/// the next segment begins at or before that snapshot's zxid.
 #[test]
 fn the_log_reaches_back_to_the_oldest_snapshot_and_no_segment_further() {
     let mut whole = Rig::new(Options { snapshots_retained: 0, ..options() });
@@ -435,7 +437,8 @@ fn a_snapshot_is_aborted_on_a_full_disk_and_the_log_continues() {
     rig.check(10);
 }
 
-/// A power failure can undo a rename that was not synced. So obsolete files must stay until the rename is durable.
+/// Installing a snapshot renames the new files and then removes the obsolete ones. The removal must wait until the
+/// renames are synced, because a power failure could otherwise undo them.
 #[test]
 fn renames_of_a_snapshot_installation_are_durable_before_any_file_is_removed() {
     let (mut failed, mut replaced) = (0, 0);
@@ -611,8 +614,8 @@ fn a_truncation_on_a_full_disk_is_refused_and_leaves_the_log_whole() {
     let mut rig = Rig::new(options());
     rig.append(30);
     rig.settle();
-    // A truncation gains space by removing the preallocated segment. Shrink the disk so much that the truncation lacks
-    // space even after that removal.
+    // Make the truncation run out of space. It can free some space by removing the preallocated segment, so shrink the
+    // disk by more than that.
     rig.disk.set_capacity(Some(rig.disk.used() - 70_000));
     let failed = rig.truncate(10);
     let Report::TruncateImpossible { error: StorageError::Disk(DiskError::Full { .. }), .. } = failed else {
@@ -642,8 +645,8 @@ fn a_truncation_on_a_full_disk_is_refused_and_leaves_the_log_whole() {
     rig.check(50);
 }
 
-/// A truncation leaves the discarded records in the old segment and starts a new one. If the new segment is lost,
-/// recovery must detect that, or the discarded records would return.
+/// A truncation starts a new segment, but leaves the discarded records in the old segment. Recovery must detect a loss
+/// of the new segment, because it would otherwise replay the discarded records.
 #[test]
 fn a_segment_lost_after_a_truncation_is_detected() {
     let mut rig = Rig::new(options());
@@ -777,8 +780,8 @@ fn checked_options_are_consistent_for_any_sizes() {
     }
 }
 
-/// After a truncation or a snapshot installation, the replica counts its used log space from zero again. All space that
-/// the core grants after that must really be available, even on a full disk.
+/// The log core must never grant more log space than it has, even on a full disk. This test checks the grants after a
+/// truncation or a snapshot installation. At that point the replica resets its count of used space to zero.
 #[test]
 fn space_accounting_restarts_after_a_truncation_or_a_snapshot_installation() {
     for change in 0..3 {

@@ -1,9 +1,11 @@
 //! Truncates the log. The truncation takes effect atomically when a new segment is renamed into place
 //! ([`super::new_segment`]).
 //!
-//! Snapshots newer than the truncation point must be removed before that rename, because they would restore the
-//! discarded records. The state at that point must also be recoverable, from an older snapshot or from a log that is
-//! complete from the start.
+//! Before that rename, all snapshots newer than the truncation point must be removed. Recovery would otherwise bring
+//! the discarded records back from them.
+//!
+//! A truncation is possible only if recovery can rebuild the state at the truncation point. For that, recovery needs
+//! either an older snapshot or a log that is complete from the start.
 
 use super::LogCore;
 use super::interface::{Options, Report};
@@ -188,8 +190,8 @@ fn find_surviving(disk: &mut dyn Disk, index: &LogIndex, log_id: u64, to: Zxid) 
             }
         };
         if frame.header.zxid_last > to {
-            // If this is the segment's first frame, no whole frame of the segment survives. The link then points into
-            // the previous segment.
+            // `link` must be the end of the last frame that survives whole. If the truncation cuts this segment's first
+            // frame, that position is in the previous segment.
             let is_first = link.offset == SEGMENT_HEADER_LEN as u64;
             let records = front_of(&frame, to);
             let link = if is_first { header.previous } else { link };

@@ -4,13 +4,15 @@
 //! The replica pushes records into a [`BatchBuilder`], which copies them to their final offset in the frame. They are
 //! not copied again on the way to the disk, unless queued batches are merged.
 //!
-//! The builder writes the records' lengths and zxids immediately. The CRCs and the frame header depend on the previous
-//! frame, so the log core adds them only after it has submitted the previous frame. This takes two steps. First,
-//! `Batch::prepare` computes those CRCs that stay valid even if more batches are merged into the frame. Then
-//! `Batch::seal` completes the frame.
+//! The builder writes the records' lengths and zxids immediately, but leaves out the CRCs and the frame header. These
+//! depend on the previous frame, so the log core adds them after it has submitted that frame.
 //!
-//! Because the CRCs are added late, batches can be built anywhere, and merged or split at record boundaries. The log
-//! core computes a frame's CRCs (measured: 200 µs per MiB) while the disk writes the previous frame.
+//! The log core does this in two steps. First, `Batch::prepare` computes the CRCs of the records and of the complete
+//! sectors. These CRCs stay valid if more batches are merged into the frame. Then `Batch::seal` completes the frame.
+//!
+//! Until it gets its CRCs, a batch does not depend on its position in the log. So batches can be built independently,
+//! and merged or split at record boundaries. Computing a frame's CRCs takes 200 µs per MiB (measured). The log core
+//! does this work while the disk writes the previous frame.
 
 use super::format::{
     FLAG_UNSYNCED, FRAME_HEADER_LEN, FrameHeader, FrameLayout, KIND_BASE, KIND_RECORDS, Position, RECORD_HEADER_LEN,
@@ -74,8 +76,9 @@ impl Batch {
         self.record_len_max
     }
 
-    /// The amount of granted log space, in bytes, that this batch uses up. The log core grants space in advance, so
-    /// that an append cannot run out of it. The cost is never less than the batch's size on disk.
+    /// How many bytes of log space this batch is charged. This cost is never less than the batch's size on disk. The
+    /// log core grants space in advance, and each batch is charged against that grant. An append therefore cannot run
+    /// out of space.
     pub fn cost(&self) -> u64 {
         self.cost
     }
@@ -145,8 +148,9 @@ impl Batch {
         Some(front)
     }
 
-    /// Computes the record CRCs, starting from `chain_before`, and the CRCs of complete sectors. This saves work in
-    /// [`Self::seal`]. More records may still be merged afterwards.
+    /// Computes CRCs in advance, so that [`Self::seal`] has less work to do. It computes the CRC of each record and of
+    /// each complete sector. The record CRCs form a chain that starts from `chain_before`. More records may still be
+    /// merged into the batch afterwards.
     pub(crate) fn prepare(&mut self, chain_before: u32) {
         let Prepared { chain_before: known, chain, end, sectors } = &mut self.prepared;
         if *end == 0 || *known != chain_before {

@@ -1,9 +1,11 @@
 //! The on-disk format of the log. All numbers are big endian.
 //!
-//! A log is a series of segment files `log.<sequence, 16 hex digits>`. A segment consists of 4 KiB blocks: the header
-//! in block 0, one frame per group commit, then zeros. Each frame is written once, as whole blocks, in a single write.
-//! The first write to a segment includes its header. Only one frame is in flight at a time, so a power failure can tear
-//! only the last, unacknowledged frame.
+//! A log is a series of segment files `log.<sequence, 16 hex digits>`. A segment consists of 4 KiB blocks. Block 0 is
+//! the segment header. Frames follow it, and the rest of the file is zeros.
+//!
+//! A frame holds the records of one group commit. It is written once, as whole blocks, in a single write. The first
+//! write to a segment also includes the segment header. Only one frame is in flight at a time. A power failure can
+//! therefore tear only the last frame, which is not yet acknowledged.
 //!
 //! ```text
 //! segment:  | header | frame | frame      | frame | 0 0 0 0 0 ...
@@ -13,9 +15,11 @@
 //!             one sector     contiguous               sectors  to the block's end
 //! ```
 //!
-//! The device writes 512-byte sectors atomically. Each header fits into one sector, so it cannot be torn. A frame also
-//! has a CRC for each of its other sectors. After a power failure, each sector of the last frame holds either the new
-//! data or the old zeros. Anything else is corruption.
+//! Recovery tells a torn write from corruption by checking each 512-byte sector, which the device writes atomically.
+//! Each header fits into one sector, so it cannot be torn. A frame has a separate CRC for each of its other sectors.
+//!
+//! After a power failure, each sector of the last frame holds either the new data or the old zeros. Anything else is
+//! corruption.
 //!
 //! The frame header holds up to [`TABLE_INLINE_MAX`] CRCs. A larger frame stores them in a table after the records, and
 //! its header holds the CRC of that table.
@@ -160,8 +164,8 @@ pub mod frame_field {
     pub const FLAGS: usize = ZXID_LAST + 8;
     /// The frame's type: one of the `KIND_*` constants.
     pub const KIND: usize = FLAGS + 4;
-    /// The CRCs of the frame's sectors after the header. A large frame stores those CRCs in a separate table, and this
-    /// field then holds only that table's CRC.
+    /// One CRC for each sector of the frame, except the header's sector. If the CRCs do not fit here, the frame stores
+    /// them in a table after its records. This field then holds only the CRC of that table.
     pub const TABLE: usize = KIND + 4;
 }
 
@@ -211,8 +215,8 @@ const _: () = assert!(frame_field::TABLE == 80 && TABLE_INLINE_MAX == 108);
 const _: () = assert!(RECORD_HEADER_LEN == 16);
 const _: () = assert!(SEGMENT_LEN_MAX / (BLOCK_LEN as u64) <= u32::MAX as u64);
 
-/// The largest segment number or marker counter. No real log reaches it. Larger values are rejected, so that
-/// incrementing cannot overflow.
+/// The upper limit for a segment's sequence number, and for the counter in the marker file. No real log reaches this
+/// limit. Larger values on disk are rejected, so that adding 1 to a value cannot overflow.
 pub const SEQUENCE_MAX: u64 = u64::MAX >> 1;
 
 /// The file name of the segment with this sequence number.

@@ -1,7 +1,8 @@
 //! Lists the segments of a log from their headers, without reading any frame.
 //!
-//! Segments are indexed from the newest backwards, until a segment is missing. An interrupted purge can leave older
-//! segments before such a gap. The gap is an error only if recovery needs records from before it.
+//! Indexing starts at the newest segment, works backwards, and stops at the first missing segment. Older segments may
+//! still exist before this gap, because a purge can be interrupted. The gap is an error only if recovery needs records
+//! that are older than the indexed segments.
 //!
 //! Segments made obsolete by a truncation or an installed snapshot (see [`super::format`]) are skipped. They are listed
 //! in [`LogIndex::void`] for removal.
@@ -127,8 +128,8 @@ impl LogIndex {
         Ok(Self { log_id, segments, below, unopened, void, markers })
     }
 
-    /// Returns the zxid of the leader's snapshot whose installation started this log and made all earlier logs
-    /// obsolete. Returns `None` if the log did not start with an installation.
+    /// If this log began with the installation of a leader's snapshot, returns that snapshot's zxid. Such an
+    /// installation makes all earlier logs obsolete. Returns `None` if the log began in any other way.
     pub fn replaced_by(&self) -> Option<Zxid> {
         let first = &self.segments.first()?.header;
         (first.previous.sequence == 0 && first.sequence > 1).then_some(first.previous.zxid)
@@ -169,8 +170,9 @@ fn header_belongs(
         return foreign(field::SEGMENT_LEN, "its header has an invalid length or back link".to_owned());
     }
     let info = SegmentInfo { header: *header, len };
-    // Only the newest segment may be shorter here than its header says. `Replay::finish` checks that case later: it
-    // accepts the short segment only if the log ends before the snapshot's zxid.
+    // A segment must have the length that its header states. The one exception is the newest segment, which passes this
+    // check even if it is shorter. `Replay::finish` later rejects such a short segment, unless the log ends before the
+    // snapshot's zxid.
     if len != header.segment_len && !(above.is_none() && info.is_short()) {
         return Err(info.wrong_length());
     }

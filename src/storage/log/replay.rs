@@ -48,7 +48,7 @@ impl LogIndex {
         })
     }
 
-    /// Reads a segment up to the position `through`. Returns one buffer per frame, which holds that frame's records.
+    /// Reads a segment up to the position `through`. Returns the records of each frame in a separate buffer.
     pub(crate) fn frames(
         &self,
         disk: &mut dyn Disk,
@@ -103,8 +103,8 @@ fn missing_before(first: &SegmentHeader, from: Zxid) -> StorageError {
     let newest =
         if from == Zxid::ZERO { "no snapshot exists".to_owned() } else { format!("the newest snapshot is {from}") };
     StorageError::Missing {
-        // Normally the missing file is the segment before `first`. But if the log began after a snapshot, `first` never
-        // had a predecessor. In that case the error names `first` itself.
+        // Normally the error names the segment before `first` as the missing file. But `first` has no predecessor if it
+        // began a new log after a snapshot. The error then names `first` itself.
         file: segment_name(if first.previous.sequence == 0 { first.sequence } else { first.previous.sequence }),
         offset: first.previous.offset,
         what: format!(
@@ -238,8 +238,8 @@ impl Replay<'_> {
         }
     }
 
-    /// Reads the next piece of the log: a run of frames from one segment. Returns `None` at the end of the log. Only
-    /// the last piece of a segment may be empty.
+    /// Reads the next piece of the log. A piece consists of consecutive frames from one segment. Every piece has at
+    /// least one frame, except that the last piece of a segment may have none. Returns `None` at the end of the log.
     ///
     /// # Errors
     /// The same errors as [`Self::next_segment`].
@@ -312,8 +312,9 @@ impl Replay<'_> {
         Ok(Some(piece))
     }
 
-    /// Validates the frames in `piece`, from position `at` up to file offset `read_len`. Adds the location of each
-    /// valid frame to `piece.frames`. Reads more from the disk only if `piece` does not yet contain a whole frame.
+    /// Validates the frames in `piece`, and adds the location of each valid frame to `piece.frames`. The check starts
+    /// at `at` and ends no later than the file offset `read_len`. It reads more from the disk only if `piece` does not
+    /// yet contain a whole frame.
     fn check_frames(
         &self,
         disk: &mut dyn Disk,
@@ -357,8 +358,8 @@ impl Replay<'_> {
     /// Checks the files that follow the last record, and returns the end of the log.
     ///
     /// # Errors
-    /// [`StorageError::Damaged`] or [`StorageError::Missing`] if data known to be durable is missing, or a power
-    /// failure cannot explain the state of the files.
+    /// [`StorageError::Damaged`] or [`StorageError::Missing`] if the log has lost data that was known to be durable.
+    /// The same errors occur if the files have damage that a power failure cannot explain.
     ///
     /// # Panics
     /// If there are segments that were not read.

@@ -9,9 +9,9 @@
 //! - No later segment or durable marker refers to a position after the frame. The callers in [`super::tail`] check
 //!   this, because it involves other files.
 //!
-//! With `forceSync=no`, frames are acknowledged before they are durable and carry [`FLAG_UNSYNCED`]. A power failure
-//! may lose any of them. So unwritten sectors in the middle of such frames also count as a torn tail, and the number of
-//! lost bytes is reported.
+//! The rules are looser with `forceSync=no`. Frames are then acknowledged before they are durable, and they carry
+//! [`FLAG_UNSYNCED`]. A power failure may lose any of these frames, not only the last one. So an unwritten sector
+//! counts as a torn tail even if more such frames follow it. The number of lost bytes is reported.
 
 use super::format::{
     FLAG_UNSYNCED, FRAME_HEADER_LEN, FrameHeader, FrameLayout, KIND_BASE, KIND_RECORDS, Position, RECORD_HEADER_LEN,
@@ -195,8 +195,8 @@ fn check_sectors(frame: &[u8], layout: FrameLayout) -> Result<Option<usize>, usi
         Some((start, len)) => {
             let table = &frame[start..start + len];
             if get_u32(frame, frame_field::TABLE) != crc32fast::hash(table) {
-                // The CRC table is invalid, so no sector can be checked. An all-zero sector within the table indicates
-                // a torn write.
+                // The table of sector CRCs is itself invalid, so no sector can be checked. If one of the table's own
+                // sectors is all zeros, the cause is a torn write. Otherwise the frame is corrupted.
                 let hole = table.chunks(SECTOR_LEN).position(is_zero);
                 return hole.map(|index| Some(start + index * SECTOR_LEN)).ok_or(start);
             }
@@ -294,8 +294,8 @@ pub fn check_tail(segment: &[u8], at: usize, log_id: u64, before: Position) -> R
     Ok(Tail::Torn { offset, len: (used as u64).saturating_sub(at as u64) })
 }
 
-/// Classifies a segment without a header: either it is preallocated and all zero, or its first write was torn. `before`
-/// is the position at which the log ends before this segment.
+/// Checks a segment that has no header. Such a segment is either preallocated and still all zero, or its first write
+/// was torn. Anything else is corruption. `before` is the position where the earlier part of the log ends.
 pub fn check_unopened(segment: &[u8], sequence: u64, log_id: u64, before: Position) -> Result<Tail, (u64, String)> {
     if is_zero(segment) {
         return Ok(Tail::Clean);
@@ -303,16 +303,18 @@ pub fn check_unopened(segment: &[u8], sequence: u64, log_id: u64, before: Positi
     let no_header = "segment contains data but no header";
     let Some(first) = segment.get(..SEGMENT_HEADER_LEN) else { return Err((0, no_header.to_owned())) };
     if !is_zero(first) {
-        // The header block is neither valid nor all zeros. A torn write cannot cause that, because the header is one
-        // atomically written sector and the rest of its block stays zero.
+        // The header block is invalid but not all zeros, so it is corrupted. A torn write would leave it either valid
+        // or all zeros. The header fits in one sector, which is written atomically, and the rest of the block is always
+        // zero.
         return Err((0, "corrupted segment header".to_owned()));
     }
     let start = Position { sequence, ..before };
     let at = SEGMENT_HEADER_LEN;
     match check_frame(segment, at, log_id, start) {
         FrameCheck::Good(frame) => {
-            // The first frame is valid, but the segment header is missing. With `forceSync` on, this can be a torn
-            // write only if the frame is the last data in the segment.
+            // The first frame is valid, but the segment header is missing. Both are part of the segment's first write,
+            // so that write may have been torn. With `forceSync` on, only the last write can be torn, so any data after
+            // this frame means corruption.
             let rest = segment.get(frame.after.offset as usize..).unwrap_or_default();
             if let Behind::Synced(behind) = frames_behind(segment, at, log_id, sequence) {
                 return Err((0, format!("no segment header, but a valid frame at offset {behind}")));
@@ -334,16 +336,16 @@ enum Behind {
     Nothing,
     /// There are valid frames after the offset, but all of them were acknowledged without a sync.
     Unsynced,
-    /// At least one of these frames was synced before it was acknowledged. The value is the offset of the first synced
-    /// frame.
+    /// There are valid frames after the offset, and at least one was synced before it was acknowledged. Holds the
+    /// offset of the first synced frame.
     Synced(u64),
 }
 
 fn frames_behind(segment: &[u8], at: usize, log_id: u64, sequence: u64) -> Behind {
     let mut behind = Behind::Nothing;
     for (index, block) in segment.chunks_exact(BLOCK_LEN).enumerate().skip(at / BLOCK_LEN + 1) {
-        // Client data cannot be mistaken for a frame header, because the log id is random and never sent over the
-        // network.
+        // A block of client data cannot pass for a frame header here. It would have to contain the log id, which is
+        // random and never sent over the network.
         let Some(header) = FrameHeader::decode(block) else { continue };
         if header.log_id == log_id && header.sequence == sequence && header.block as usize == index {
             if header.flags & FLAG_UNSYNCED == 0 {

@@ -30,8 +30,8 @@ pub struct LogTail {
     pub segments: Vec<(u64, Zxid)>,
     /// Sequence number and length of a preallocated segment that is still all zero.
     pub prepared: Option<(u64, u64)>,
-    /// The counter to store in the next marker, which records how far the log is durable (see the `marker` module). The
-    /// counter is the number of markers written so far.
+    /// The number of markers written so far. The next marker stores this number as its counter. A marker records how
+    /// far the log is durable (see the `marker` module).
     pub marker_counter: u64,
 }
 
@@ -50,7 +50,8 @@ pub struct LogRepairs {
     pub notes: Vec<String>,
 }
 
-/// The incomplete, unacknowledged data that a power failure during a write left at the end of the log.
+/// Incomplete data at the end of the log. The power failed while this data was being written, so it was never
+/// acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornWrite {
     /// File name.
@@ -127,15 +128,17 @@ impl ReplayEnd<'_> {
         Ok((tail, repairs))
     }
 
-    /// Whether the segments end before the snapshot that the replay started from. If so, the log has lost records,
-    /// because a snapshot contains only transactions that were durable in the log. The lost records up to the
-    /// snapshot's zxid are not needed, because the snapshot contains their changes. Only the marker file can show
-    /// whether later records were lost too.
+    /// Whether the log ends before the zxid of the snapshot that the replay started from. If so, the log has lost
+    /// records, because a snapshot contains only transactions that were durable in the log.
+    ///
+    /// Losing the records up to that zxid is harmless, because the snapshot contains their changes. But later records
+    /// may have been lost too, and only the marker file can show that.
     fn is_behind_snapshot(&self) -> bool {
         self.at.zxid < self.from && !self.index.segments.is_empty()
     }
 
-    /// Checks the segments after the last one in use. Returns the preallocated segment, if there is one.
+    /// Checks the segment files that follow the last segment in use. Returns the sequence number and length of the
+    /// preallocated segment, if there is one.
     fn check_unopened_segments(
         &self,
         disk: &mut dyn Disk,
@@ -148,8 +151,8 @@ impl ReplayEnd<'_> {
         };
         for (expected, &(sequence, len)) in (first..).zip(&self.index.unopened) {
             let name = segment_name(sequence);
-            // If the log ends before the snapshot's zxid, it is an outdated copy. Such a copy may contain stray later
-            // segments, so skip the next two checks.
+            // Skip the next two checks if the log ends before the snapshot's zxid. Such a log is an outdated copy, and
+            // may contain stray later segments.
             let is_unexpected = !self.is_behind_snapshot();
             if is_unexpected && sequence != expected {
                 let what = format!("the later segment {name} exists");
@@ -166,8 +169,9 @@ impl ReplayEnd<'_> {
                 continue;
             }
             let bytes = read_range(disk, &name, 0, len.min(SEGMENT_LEN_MAX) as usize)?;
-            // `check_unopened` needs a log id. If no segment header supplies one, take it from the marker or the first
-            // frame. A wrong id is detected, because the CRC chain starts from the log id.
+            // `check_unopened` needs a log id. If no segment header supplies one, take the id from the marker or from
+            // the first frame. A wrong id fails the CRC check, because the first value of the CRC chain is derived from
+            // the log id.
             let log_id = self
                 .index
                 .log_id

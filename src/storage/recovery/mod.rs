@@ -3,16 +3,17 @@
 //! A corrupted snapshot is skipped only if the log can rebuild the state from an older snapshot or from the beginning.
 //! Otherwise recovery fails with that snapshot's error. Recovery never modifies the directory.
 //!
-//! If the log ends before the zxid of the newest snapshot, the log directory must be an outdated copy. This can happen
-//! if `dataLogDir` is on another device, or after a restore from backups. The server then continues from the snapshot.
-//! That is safe, because a snapshot holds only transactions that were already durable in the log. A snapshot without
-//! any log is handled in the same way.
+//! If the log ends before the newest snapshot's zxid, or is missing, the server continues from that snapshot. A
+//! snapshot holds only transactions that were already durable in the log, so it is safe to use. For the same reason, a
+//! log that ends earlier can only be an outdated copy. Such a copy can appear after a restore from backups, or if
+//! `dataLogDir` is on another device.
 //!
-//! If the log is too old or missing, the writes that the server acknowledged after the snapshot are lost. So an
-//! ensemble member marks its history as in doubt ([`Epochs::after_loss`]), and elections ignore its vote. The vote counts
-//! again once the member has received a leader's history. It also counts again once all other voters have reported
-//! their histories to the member. This second rule lets an ensemble elect a leader after all its members were restored
-//! from backups.
+//! An outdated or missing log loses the writes that the server acknowledged after the snapshot. An ensemble member
+//! therefore marks its history as in doubt ([`Epochs::after_loss`]), and elections ignore its vote.
+//!
+//! The vote counts again in two cases. In the first, the member has received a leader's history. In the second, all
+//! other voters have reported their histories to the member. The second case lets an ensemble elect a leader after all
+//! its members were restored from backups.
 //!
 //! This file decides which snapshot and which log to trust. `load_snapshot` and `replay_log` do the
 //! decoding, in parallel where that pays off.
@@ -139,8 +140,12 @@ fn member_epochs(
         let epochs = found.epochs.after_loss(last);
         return Ok((epochs, Some(EpochRepair::RecordLoss(epochs))));
     }
-    // A member with a current epoch but no data may have lost its log before the first snapshot, or failed to finish an
-    // import. Its ensemble may also have had no writes yet. Only the other members know, so it starts as an empty one.
+    // If a member has a current epoch but no data, reset that epoch to 0. The member then starts like a new, empty
+    // server.
+    //
+    // The member cannot tell by itself whether it has lost data. It may have lost its log before its first snapshot, or
+    // an import may have been interrupted. But it is also possible that the ensemble has had no writes yet. Only the
+    // other members know.
     if last == Zxid::ZERO && found.epochs.current > Epoch(0) {
         let epochs = Epochs { current: Epoch(0), ..found.epochs };
         return Ok((epochs, Some(EpochRepair::Rewrite(epochs))));
@@ -165,9 +170,9 @@ pub fn load(
     Ok((tree, sessions))
 }
 
-/// Makes `core` release the directory, recovers the state, and opens a new log core. Use it to get the state after a
-/// truncation ([`super::core::Report::Truncated`]). The new core restarts its log space accounting (`Report::Room`) at
-/// zero.
+/// Reloads the state from disk, as needed after a truncation ([`super::core::Report::Truncated`]). This function makes
+/// `core` release the directory, runs recovery, and opens a new log core. The new core counts the log space that it
+/// grants (`Report::Room`) from zero again.
 ///
 /// # Errors
 /// The errors of [`recover`] and [`LogCore::open`]. After an error, no log core owns the directory.
@@ -188,8 +193,8 @@ pub fn reload(
 struct Candidates {
     /// The zxid and file name of each snapshot, newest first.
     snapshots: Vec<(Zxid, String)>,
-    /// The zxid of a snapshot from the leader that is already installed, but not yet renamed. Its file still has the
-    /// temporary name.
+    /// The zxid of a snapshot from the leader whose file still has its temporary name. The server installed this
+    /// snapshot, but stopped before it renamed the file.
     installed: Option<Zxid>,
     /// The file names of obsolete snapshots. They belong to a log that was discarded when a snapshot from the leader
     /// was installed.

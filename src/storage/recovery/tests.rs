@@ -165,9 +165,9 @@ fn create(tree: &mut Tree, path: &str) -> (Zxid, Vec<u8>) {
     (zxid, bytes)
 }
 
-/// When a snapshot from the leader replaces the local state, the old local snapshots may have higher zxids than the
-/// leader's snapshot. Recovery must ignore them once the new log exists, even if a power failure prevented their
-/// removal.
+/// A snapshot from the leader replaces the local state and starts a new log. Once that log exists, recovery must ignore
+/// the old local snapshots, even those with higher zxids. They may still be on disk, because a power failure can
+/// prevent their removal.
 #[test]
 fn snapshots_of_a_replaced_log_are_ignored() {
     let how = core::Options { segment_len: 64 << 10, record_len_max: 6000, ..core::Options::default() };

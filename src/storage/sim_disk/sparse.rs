@@ -15,8 +15,9 @@ pub(super) struct Sparse {
     sectors: Vec<Option<Arc<[u8; SECTOR_LEN]>>>,
 }
 
-/// Splits `len` bytes from `offset` into sectors. Yields each sector's number, the range within that sector, and the
-/// range within the `len` bytes.
+/// Splits the `len` bytes that start at `offset` into one piece per sector. For each piece, yields the sector's number
+/// and two ranges. The first range locates the piece in its sector, and the second locates it in the caller's buffer of
+/// `len` bytes.
 fn pieces(offset: usize, len: usize) -> impl Iterator<Item = (usize, Range<usize>, Range<usize>)> {
     (offset / SECTOR_LEN..(offset + len).div_ceil(SECTOR_LEN)).map(move |sector| {
         let base = sector * SECTOR_LEN;

@@ -1,8 +1,10 @@
 //! The on-disk format of snapshots. All numbers are big endian.
 //!
-//! The file `snapshot.<zxid, 16 hex digits>` is a series of frames made of whole 4 KiB blocks: one header, record
-//! frames, and a final footer. It is written with the suffix `.tmp`, synced, read back, verified and then renamed. So a
-//! file with its final name is complete, and any error in it is corruption.
+//! A snapshot is a file named `snapshot.<zxid, 16 hex digits>`. It starts with a header frame, continues with record
+//! frames, and ends with a footer frame. Each frame consists of whole 4 KiB blocks.
+//!
+//! The file is first written with the suffix `.tmp`. It is renamed only after it has been synced, read back and
+//! verified. So a file with its final name is complete, and any error in it is corruption.
 //!
 //! ```text
 //! offset size
@@ -87,9 +89,8 @@ pub fn temporary_name(zxid: Zxid) -> String {
     format!("{}.tmp", snapshot_name(zxid))
 }
 
-/// The temporary name that a snapshot from the leader has during its installation. The installation also creates a new
-/// log, which starts after the snapshot. Until that log exists, recovery ignores the snapshot file, even if the file is
-/// complete.
+/// The temporary file name of a snapshot from the leader while it is being installed. Recovery ignores this file, even
+/// a complete one, until the installation has also created a new log. That log starts after the snapshot.
 pub fn installed_name(zxid: Zxid) -> String {
     format!("{}.install", snapshot_name(zxid))
 }

@@ -1,7 +1,8 @@
 //! Snapshots: the exact contents of one version of the tree, in one file.
 //!
-//! [`mod@format`] defines the layout and encodes and validates single frames. [`read`] reads a file. [`super::core`]
-//! writes snapshots in slices between batches, and `image` defines the records.
+//! The module [`mod@format`] defines the file layout, and encodes and validates single frames. The module `image`
+//! defines the records inside the frames. The module [`read`] reads a snapshot file. The log core ([`super::core`])
+//! writes the file, one slice at a time between log batches.
 
 pub mod format;
 pub mod read;

@@ -132,9 +132,10 @@ impl SnapshotReader {
         Ok(None)
     }
 
-    /// Returns the file range (offset and length, in whole blocks) that must be read before the next frame can be
-    /// validated. Returns `None` if the frame is already buffered or the file ends. Callers that must not block read
-    /// the range themselves and pass the data to [`Self::feed`].
+    /// Returns the part of the file that is still needed to validate the next frame. The result is an offset and a
+    /// length in bytes, both aligned to blocks. Returns `None` if the frame is already buffered or the file ends.
+    ///
+    /// This lets a caller avoid blocking. The caller reads that part itself and passes the data to [`Self::feed`].
     ///
     /// # Errors
     /// [`StorageError::Damaged`] if the buffered data does not start with a valid frame header.

@@ -1,10 +1,13 @@
 //! An allocator for paths and other short shared byte strings. Blocks have no header, and any thread may free them.
 //!
-//! A general allocator adds a header word to each block and rounds its size up to a multiple of two words. For a short
-//! path, that overhead is a third of the memory. Here a block is only rounded up to whole words. Each thread has a free
-//! list per size. When that list grows too long, the thread moves it to a global list as one *batch*, which other
-//! threads can take. This is needed because blocks may be freed by a thread other than the one that allocated them: the
-//! writer allocates a path, but its last owner may be a shard that notified a client.
+//! This allocator saves memory by rounding a block up only to whole words. A general allocator adds a header word and
+//! rounds the size up to a multiple of two words. For a short path, that overhead is a third of the memory.
+//!
+//! One thread may allocate a block and another may free it. For example, the writer allocates a path, and a shard frees
+//! it after notifying a client. Free blocks must therefore be able to move between threads.
+//!
+//! Each thread has one free list per block size. When a list grows too long, the thread moves it to a global list as
+//! one *batch*. Other threads can take the batch from there.
 //!
 //! ```text
 //!   per thread          FREE[3] ─▶ o ─▶ o ─▶ o          empty:    takes all global batches
@@ -30,11 +33,14 @@ use super::pool::{HUGE_PAGE_LEN, chunk, system};
 
 /// Block sizes are multiples of a word.
 const STEP: usize = size_of::<usize>();
-/// The longest block that this allocator serves. Longer blocks come from the system allocator. The limit exists because
-/// this allocator, unlike the system's, never merges adjacent free blocks. When a znode's data grows, its old block
-/// stays unused until another block of exactly that size is needed. For example, suppose that the data of a million
-/// znodes grows word by word to 512 bytes. Without the limit, this would leave 16 GB of unused blocks. With the limit,
-/// it leaves 280 MB.
+/// The maximum length of a block from this allocator, in bytes. Longer blocks come from the system allocator.
+///
+/// The limit keeps free blocks from wasting too much memory. Unlike the system allocator, this one never merges
+/// adjacent free blocks, so it reuses a block only for the same size. Data that keeps growing therefore leaves a free
+/// block behind at every size.
+///
+/// For example, suppose that the data of a million znodes grows word by word to 512 bytes. That would leave 16 GB of
+/// free blocks without the limit, but leaves only 280 MB with it.
 const LEN_MAX: usize = if cfg!(zoo_map_unpooled) { 0 } else { 64 };
 /// The number of size classes. Test builds have one extra class, which normal allocations never use.
 const CLASSES: usize = LEN_MAX / STEP + 1 + if cfg!(test) { 1 } else { 0 };
@@ -80,8 +86,8 @@ struct Own {
 struct List {
     first: *mut Free,
     len: u32,
-    /// Batches of free blocks that this thread has taken from the global list. When `first` is null, the next batch
-    /// refills this `List`.
+    /// Spare batches of free blocks, which this thread has taken from the global list. When the blocks at `first` are
+    /// used up, the next batch takes their place.
     batches: *mut Free,
 }
 
@@ -154,8 +160,8 @@ impl Own {
             list.batches = PUT_ASIDE[class].swap(ptr::null_mut(), Ordering::Acquire);
         }
         if let Some(batch) = NonNull::new(list.batches) {
-            // SAFETY: this thread owns the batch, because it took the batch from `PUT_ASIDE` with the swap above, in
-            // this call or an earlier one. Both fields of the batch's first block are initialized.
+            // SAFETY: this thread owns every batch in `list.batches`. It took them from `PUT_ASIDE` with the swap
+            // above, either in this call or in an earlier one. Both fields of the batch's first block are initialized.
             let &Free { next, next_batch } = unsafe { batch.as_ref() };
             // The batch's length is unknown, so count it as 0. An inexact `len` is acceptable, because its only purpose
             // is to limit the list's growth.

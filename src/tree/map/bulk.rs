@@ -30,8 +30,8 @@ unsafe impl<E: Entry> Send for Leaves<E> {}
 unsafe impl<E: Entry> Sync for Leaves<E> {}
 
 impl<E: Entry> Leaves<E> {
-    /// Creates an empty collection. The finished maps are later moved to a heap, which must have the seed `heap_seed`.
-    /// `Heap::cut` must not be called on that heap before the move.
+    /// Creates an empty collection of leaves. The maps that are built from them are later moved to another heap, which
+    /// must have the seed `heap_seed`. Do not call `Heap::cut` on that heap until the maps have been moved.
     pub fn new(heap_seed: u64) -> Self {
         Self { heap: Heap::new(heap_seed), leaves: Vec::new(), entries: PhantomData }
     }
@@ -117,8 +117,8 @@ impl<E: Entry> Leaves<E> {
         Map { root: self.heap.build(&scratch.0, 0), len: scratch.0.len(), entries: PhantomData }
     }
 
-    /// Transfers the nodes of the finished maps to `heap`, which will be used to edit these maps. The finished maps are
-    /// all those that `take_map` has built. Entries that are in none of these maps are dropped.
+    /// Moves the nodes of all maps that `take_map` has built to `heap`. From then on, that heap is used to edit these
+    /// maps. Drops the entries that were not put into any map.
     ///
     /// # Panics
     /// If `heap` has a different seed, or if `Heap::cut` has already been called on it.

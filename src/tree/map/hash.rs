@@ -6,10 +6,12 @@
 //! The function belongs to the multiply-and-fold family (wyhash, foldhash). Each step XORs two 8-byte words of input
 //! with masks and multiplies the two results. It then folds the two halves of the 128-bit product into one word.
 //!
-//! The family has a known weakness: if one factor of the multiplication is zero, the other factor has no effect on the
-//! hash. An attacker who knows a mask can make a factor zero by sending the mask as input. foldhash with a *fixed*
-//! state is open to this attack, because one of its two masks is a public constant. Here both masks derive from the
-//! secret seed, and the first mask also depends on the input hashed so far.
+//! The family has a known weakness. An attacker who knows a mask can send that mask as input, so that the XOR yields
+//! zero. The product is then zero too, and the other input word has no effect on the hash. foldhash with a *fixed*
+//! state is open to this attack, because one of its two masks is a public constant.
+//!
+//! This module derives both masks from the secret seed, so an attacker knows neither. The first mask also depends on
+//! the input hashed so far.
 
 /// Odd constants without structure (the first hexadecimal digits of the fraction of pi).
 const PI: [u64; 4] = [0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7345, 0xa409_3822_299f_31d1, 0x082e_fa98_ec4e_6c89];
@@ -75,7 +77,7 @@ fn finish(mut state: u64, mask: u64, rest: &[u8], length: usize) -> u64 {
     } else {
         (0, 0)
     };
-    // Mix in the length, because "a" and "aa" give the same values of `a` and `b` and would otherwise collide.
+    // Mix in the length. Otherwise inputs such as "x" and "xx" would collide, because they give the same pair `(a, b)`.
     state = fold(a ^ state, b ^ mask.rotate_left(32) ^ length as u64);
     fold(state ^ mask, PI[1])
 }

@@ -1,9 +1,13 @@
 //! Tracks the tree versions that readers still use, and frees replaced nodes when none of these versions needs them.
 //!
-//! Only the writer owns the heap. To *cut* a version is to freeze it and start the next one. A cut version is *live*
-//! while a reader holds a *pin*, which is a reference to that version. A node is *created* at version `c`, and is
-//! *retired* at version `r` when an edit replaces or removes it. The node is visible in exactly the versions `c <= v <
-//! r`. A retired node waits in the *bag* (garbage list) of the newest live version before `r`.
+//! Only the writer owns the heap. The writer *cuts* a version by freezing it and starting the next one. A reader holds
+//! a *pin*, which is a reference to a cut version. A version is *live* as long as it has a pin.
+//!
+//! Each node is *created* in some version `c`. It is *retired* in a later version `r`, when an edit replaces or removes
+//! it. So the node is visible in exactly the versions `v` with `c <= v < r`.
+//!
+//! A retired node cannot be freed while a reader may still see it. Each live version therefore has a *bag*, which is a
+//! list of retired nodes. A node waits in the bag of the newest live version before `r`.
 //!
 //! When a version loses its last pin, its bag is emptied. Each node in the bag is checked against the next older live
 //! version. If that version's number is at least the node's creation version `c`, the node is still visible there and
@@ -25,10 +29,13 @@
 //! - a reader can release parts of its version early ([`Pin::give_up`]). A node in a released part then leaves the bag
 //!   as if the version had lost its last pin.
 //!
-//! No locks are needed, because readers write only to the pin, never to the heap or the nodes. Dropping a pin
-//! decrements its count with release ordering, and [`Heap::reclaim`] reads the count with acquire ordering
-//! (`Arc::get_mut`). All reads of a node therefore happen before it is freed. A reader also sees all writes that built
-//! its version, because it receives the pin through a channel or lock, which synchronizes it with the writer.
+//! No locks are needed, because readers write only to the pin, never to the heap or the nodes.
+//!
+//! All reads of a node happen before the node is freed. A reader that drops a pin decrements the pin's reference count
+//! with release ordering. [`Heap::reclaim`] reads that count with acquire ordering (`Arc::get_mut`).
+//!
+//! A reader also sees all writes that built its version. It receives the pin through a channel or lock, and this
+//! handover synchronizes the reader with the writer.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -39,12 +46,12 @@ use super::node::Node;
 use super::part::{PARTS, Part, Passed};
 use super::pool::Pool;
 
-/// The maximum number of empty bags (garbage lists) kept for reuse. Each version needs a bag, so reuse saves an
-/// allocation per write when every write creates a version.
+/// The maximum number of empty bags (garbage lists) kept for reuse. Each version needs a bag, and there can be one new
+/// version per write. Reuse then saves one allocation per write.
 const SPARE_BAGS_MAX: usize = 16;
 
-/// A bag (garbage list) is kept for reuse only if its capacity is at most this many nodes. The limit is needed because
-/// the bag of a version that a snapshot holds can grow to hundreds of thousands of nodes.
+/// The maximum capacity, in nodes, of a bag (garbage list) that is kept for reuse. While a snapshot holds a version,
+/// that version's bag can grow to hundreds of thousands of nodes. Keeping such a large bag would waste memory.
 const SPARE_BAG_NODES_MAX: usize = 4096;
 
 /// The number of the first version that a heap creates.
@@ -62,8 +69,9 @@ impl Pin {
         self.0.version
     }
 
-    /// Releases the parts of the map that a walk has already visited. Nodes in these parts can then be freed early if
-    /// the writer has replaced them. These parts must not be read in this version again; see the module documentation.
+    /// Releases the parts of the map that a walk has already visited. Within those parts, nodes that the writer has
+    /// replaced can then be freed early. The caller must not read those parts of this version again; see the module
+    /// documentation.
     pub fn give_up(&self, passed: Passed) {
         // `Release` ordering ensures that all reads of these parts of the map happen before their nodes are freed.
         self.0.given_up.fetch_max(passed.0.0, Ordering::Release);
@@ -110,13 +118,13 @@ impl Drop for Graveyard {
 /// cannot be freed while the version has readers.
 struct Version {
     number: u64,
-    /// The heap's own pin (counted reference) of this version. It becomes `None` after all readers have dropped their
-    /// pins. The version still stays in the heap's list of versions until `bag` is empty.
+    /// The heap's own counted reference (pin) to this version. The heap drops it once all readers have dropped theirs.
+    /// Even then, the version stays in the heap's list until the retired nodes in `bag` are gone.
     pin: Option<Pin>,
     bag: Vec<Node>,
-    /// Retired nodes that were moved out of `bag`, grouped by the part of the map to which they belong. A part is a
-    /// subset of the map that a reader can release early (see the `part` module). These lists are used only after the
-    /// first such release.
+    /// Retired nodes, with one list for each part of the map. A part is a subset of the map that a reader can release
+    /// early (see the `part` module). The lists stay empty until a reader first releases a part. From then on, nodes
+    /// move here from `bag`.
     parts: Vec<Vec<Node>>,
     /// The index in `parts` at which `take_before` resumes its search. All lists before this index are empty.
     first_part: usize,
@@ -162,8 +170,8 @@ impl Version {
             if node.is_some() {
                 return node;
             }
-            // Free the emptied list, because it is never filled again. When `take` finds another node of this part in
-            // `bag`, it returns the node instead of moving it here.
+            // This list stays empty from now on, so free its memory. The readers have released this part, and `take`
+            // adds nodes only to the lists of unreleased parts.
             self.parts[self.first_part] = Vec::new();
             self.first_part += 1;
         }
@@ -226,8 +234,9 @@ impl Heap {
         self.seed
     }
 
-    /// Ends the current version. Nodes reachable from its roots stay unchanged until all clones of the pin are dropped.
-    /// Later edits copy the nodes they change.
+    /// Freezes the current version, and returns a pin that keeps it alive. The version's nodes stay unchanged until the
+    /// pin and all its clones are dropped. Later edits belong to a new version, and copy a frozen node before they
+    /// change it.
     pub fn cut(&mut self) -> Pin {
         let (given_up, graveyard) = (AtomicU8::new(Part::FIRST.0), Arc::clone(&self.graveyard));
         let pin = Pin(Arc::new(Pinned { version: self.current, given_up, graveyard }));
@@ -269,9 +278,10 @@ impl Heap {
                     Some(older) if node.version() <= self.versions[older].number => {
                         self.versions[older].bag.push(node);
                     }
-                    // SAFETY: no reader can reach the node. Newer live versions do not contain it (see the bag
-                    // invariants in the module documentation). This version has released it. Older live versions
-                    // predate it. No other bag holds it.
+                    // SAFETY: no reader can reach the node. Newer live versions do not contain the node (see the bag
+                    // invariants in the module documentation). The readers of the version at `index` have released the
+                    // node. Older live versions were frozen before the node was created. No other bag holds the node,
+                    // so it is freed only once.
                     _ => unsafe { self.free_retired(node) },
                 }
             }
@@ -293,9 +303,11 @@ impl Heap {
         true
     }
 
-    /// Rolls the heap back to the older version that the pin `to` keeps alive. If later edits have retired nodes of
-    /// that version, those nodes become part of the current version again. The caller must also roll back each map with
-    /// [`Map::rewind`](super::Map::rewind) before the next edit of that map. `Map::rewind` frees the map's newer nodes.
+    /// Rolls the heap back to an older version, the one that `to` pins. Later edits may have retired some nodes of that
+    /// version. These nodes become part of the current version again.
+    ///
+    /// The caller must also call [`Map::rewind`](super::Map::rewind) on each map before it edits that map again. That
+    /// call frees the map's newer nodes.
     ///
     /// A newer version stays readable for as long as a `Pin` refers to it.
     ///
@@ -309,9 +321,10 @@ impl Heap {
                 break;
             }
             assert!(version.number != to || !version.abandoned, "rewind to version {to}, which a rewind abandoned");
-            // The nodes in this version's bags were all retired after version `to`. A node that was retired earlier
-            // would be in the bag of an older version. So each node here that was created at or before `to` is part of
-            // `to`. The rewind makes those nodes live again, so they must leave the bags.
+            // Remove the nodes of version `to` from the bags, because the rewind makes them part of the current version
+            // again. The creation version is enough to recognize them. This loop visits only `to` and newer versions,
+            // whose bags hold only nodes that were retired after `to`. So any node here that was created at or before
+            // `to` is visible in `to`.
             let stats = &mut self.stats;
             version.bags().for_each(|bag| {
                 bag.retain(|node| {
@@ -330,8 +343,8 @@ impl Heap {
     /// Takes ownership of another heap's nodes, for maps that were built separately.
     ///
     /// # Panics
-    /// If the hash seeds differ, or if `Heap::cut` has already been called on either heap. After such a call, the
-    /// version numbers of the two heaps would not be comparable.
+    /// If the hash seeds differ. Also if either heap has already ended a version with `Heap::cut`, because their
+    /// version numbers would then not be comparable.
     pub(super) fn absorb(&mut self, mut other: Self) {
         assert!(self.seed == other.seed, "the other heap's maps hash with another seed");
         let is_uncut = |heap: &Self| heap.versions.is_empty() && heap.current == FIRST_VERSION;
@@ -364,8 +377,8 @@ impl Heap {
         self.stats.bytes += node.size();
     }
 
-    /// Retires a node that was removed from the current version. It is freed now if no live version contains it,
-    /// otherwise after the last such version is dropped.
+    /// Retires a node that was removed from the current version. The node is freed as soon as no live version contains
+    /// it. That may be now, or after older versions have been dropped.
     ///
     /// # Safety
     /// The node must be alive. It must not have been retired before, so it must not be in any version's `bag`. It must
@@ -420,7 +433,8 @@ impl Drop for Heap {
         let left: Vec<Node> = self.versions.iter_mut().flat_map(Version::bags).flat_map(mem::take).collect();
         let mut pool = mem::replace(&mut self.pool, Pool::new());
         if left.len() < self.stats.nodes {
-            // A map was not cleared and may still be read, so the memory of its nodes must never be freed.
+            // Some nodes still belong to a map that was not cleared. That map may still be read, so leak the pool that
+            // holds its nodes.
             pool.leak();
         }
         assert!(self.graveyard.left.set((left, pool)).is_ok(), "a heap was dropped twice");

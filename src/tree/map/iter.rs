@@ -1,7 +1,8 @@
 //! Resumable iteration over a map.
 //!
-//! Iteration follows trie order, which is arbitrary but stable for a given map. A position is just the index at each
-//! level and holds no pointer. A walk can therefore pause and resume, as a snapshot does between log batches.
+//! An iteration can pause and resume later. For example, a snapshot pauses to let log batches through. This works
+//! because a position holds no pointer, only one index for each level of the trie. The order of iteration is arbitrary,
+//! but it is always the same for a given map.
 
 use std::marker::PhantomData;
 
@@ -12,8 +13,8 @@ use super::{Entry, Map};
 /// The maximum stack depth: one frame for the root's slot, one per branch level, and one for a bucket.
 const FRAMES_MAX: usize = 1 + DEPTH_MAX + 1;
 
-/// A position between two entries of one version of a map. If it is used with another map or version, iteration resumes
-/// at an arbitrary position.
+/// A position between two entries of a map. A cursor is meaningful only for the map and version that it came from. With
+/// any other map or version, iteration resumes at an arbitrary position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cursor {
     next: [u32; FRAMES_MAX],
@@ -117,7 +118,8 @@ impl<'a, E: Entry> Iter<'a, E> {
     /// Descends into a branch or a bucket. Returns false for any other kind of slot.
     fn enter(&mut self, slot: Slot) -> bool {
         match slot.child() {
-            // SAFETY: reachable from the root of a map borrowed for 'a, so alive and immutable for 'a.
+            // SAFETY: the map is borrowed for `'a`, and this node is reachable from its root. So the node stays alive
+            // and unchanged for `'a`.
             Child::Branch(branch) => self.push(unsafe { &branch.as_ref().slots }),
             // SAFETY: as above.
             Child::Bucket(bucket) => self.push(unsafe { bucket.slots() }),

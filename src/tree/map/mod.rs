@@ -1,7 +1,8 @@
 //! The versioned map: one writer, many immutable versions that share structure.
 //!
 //! A [`Map`] is a hash trie with 16-way branches that end in small buckets of leaves (see `node` for the layout). An
-//! edit copies the nodes on the path from the root, about five at a million entries. Older versions keep the originals.
+//! edit copies the nodes on the path from the root to the edited entry. In a map with a million entries, that path has
+//! about five nodes. Older versions keep the original nodes.
 //!
 //! Each node records the version that created it. Nodes of the current version are *writer-owned*: no reader can see
 //! them, so they are modified in place. A batch of edits therefore copies each node at most once.
@@ -15,9 +16,11 @@
 //!                  x   y             (x)--'    y'    x and a belong to both
 //! ```
 //!
-//! Nodes have no reference count. There is one writer and versions are ordered, so each node is visible in one interval
-//! of versions: from its creation until an edit replaces or removes (*retires*) it. [`Heap`] frees the node when no
-//! version in that interval has a reader. The `heap` module describes the protocol and why it needs no locks.
+//! Nodes need no reference count, because there is only one writer and its versions are ordered. A node is visible from
+//! the version that creates it until an edit replaces or removes it. That edit *retires* the node. [`Heap`] frees a
+//! retired node once none of the versions that contain it has a reader.
+//!
+//! The `heap` module describes the protocol and why it needs no locks.
 //!
 //! [`Leaves`] builds a large map in bulk when all entries are known in advance.
 //!
@@ -67,8 +70,9 @@ pub trait Entry: Clone + Send + Sync + 'static {
     /// The lookup key.
     type Key: ?Sized;
 
-    /// Whether a map of these entries is divided into parts, which a reader can release as soon as it has read them
-    /// (see the `part` module). Must be false if the map is nested in an entry of another map.
+    /// Whether a map with this entry type is divided into parts (see the `part` module). A reader of such a map can
+    /// release each part as soon as it has read that part. Must be false if the map is nested in an entry of another
+    /// map.
     const HAS_PARTS: bool = false;
 
     /// The entry's key, which never changes while the entry is in a map.
@@ -121,8 +125,8 @@ impl<E> std::fmt::Debug for Map<E> {
     }
 }
 
-/// The bucket that holds a leaf, and the leaf's index in that bucket. `None` if a branch or the root points directly to
-/// the leaf.
+/// A leaf's position in a bucket: the bucket and the index. `None` if the leaf is not in a bucket, but directly below a
+/// branch or the root.
 type InBucket = Option<(Bucket, usize)>;
 
 /// Where a key is, or would be.
@@ -204,8 +208,8 @@ impl<E: Entry> Map<E> {
         Iter::from(self, cursor)
     }
 
-    /// Returns a second handle to the same root, without copying any node. This is needed to give a new version its own
-    /// handle, and to clone an entry that has nested maps. The caller must follow the rules in the module
+    /// Returns a second handle to this map, without copying any node. Each new version gets its handle this way.
+    /// Cloning an entry also calls this for the entry's nested maps. The caller must follow the rules in the module
     /// documentation.
     pub(in crate::tree) fn share(&self) -> Self {
         Self { root: self.root, len: self.len, entries: PhantomData }
@@ -275,8 +279,8 @@ impl<E: Entry> Map<E> {
         true
     }
 
-    /// Mutable access to an entry in the current version. An entry from an older version is first replaced with a
-    /// clone.
+    /// Returns a mutable reference to the entry for `key`. If older versions share that entry, the current version
+    /// first gets its own clone of it.
     ///
     /// The key must stay the same.
     pub fn get_mut(&mut self, heap: &mut Heap, key: &E::Key) -> Option<&mut E> {
@@ -287,8 +291,9 @@ impl<E: Entry> Map<E> {
             KeyPosition::Shared(leaf, place) => {
                 // SAFETY: the leaf is in this map, so it is alive.
                 let clone = unsafe { leaf.as_ref() }.entry.clone();
-                // SAFETY: the old leaf is in this map, and a new leaf with the clone replaces the only reference to the
-                // old one. The clone shares the old entry's nested maps, so those maps are not retired.
+                // SAFETY: the old leaf is in this map. The call replaces the only reference to it with a new leaf,
+                // which holds the clone. The old entry's nested maps are not retired, because the clone still uses
+                // them.
                 unsafe { self.replace(heap, trail, leaf, place, clone, hash) }
             }
             KeyPosition::Empty | KeyPosition::OtherLeaf(_) | KeyPosition::OtherBucket(_) => return None,
@@ -305,8 +310,9 @@ impl<E: Entry> Map<E> {
         *self = Self::new();
     }
 
-    /// Rolls this map back to version `to`. The argument `was` is this map's handle from that version. Use this method
-    /// together with [`Heap::rewind`]. The cost is proportional to the number of nodes created since version `to`.
+    /// Rolls this map back to version `to`. The argument `was` must be the handle to this map that was taken for
+    /// version `to`. The caller must also roll back the heap with [`Heap::rewind`]. The cost is proportional to the
+    /// number of nodes created since version `to`.
     pub fn rewind(&mut self, heap: &mut Heap, to: &Pin, was: &Self) {
         // SAFETY: in the current version, the nodes that are newer than `to` are reachable only from `self.root`. The
         // next line replaces that root with the root of `was`, which cannot reach those nodes.
@@ -387,9 +393,9 @@ impl<E: Entry> Map<E> {
     /// is reached, which is modified in place.
     fn put(&mut self, heap: &mut Heap, mut trail: Trail, mut new: Slot) {
         while let Some((branch, index)) = trail.pop() {
-            // SAFETY: the branch is reachable from this map's root, so it is alive. Only a writer-owned branch is
-            // modified. Any other branch is copied and retired, and the next iteration makes its only parent point to
-            // the copy.
+            // SAFETY: the branch is reachable from this map's root, so it is alive. It is modified in place only if it
+            // belongs to the current version, which no reader can see. An older branch is copied and retired instead.
+            // It has only one parent, and the next iteration makes that parent point to the copy.
             unsafe {
                 if branch.as_ref().version == heap.current() {
                     (*branch.as_ptr()).slots[index] = new;
@@ -435,9 +441,9 @@ impl<E: Entry> Map<E> {
     /// # Safety
     /// `trail` must lead to `bucket`.
     unsafe fn push_to_bucket(&mut self, heap: &mut Heap, trail: Trail, bucket: Bucket, new: Slot, hash: u64) {
-        // SAFETY: the bucket is in this map, so it is alive. The bucket is modified in place only if it is writer-owned
-        // (it belongs to the current version). In all other cases its leaves move to a new node, and the only reference
-        // to the bucket is redirected to that node.
+        // SAFETY: the bucket is in this map, so it is alive. It is modified in place only if it belongs to the current
+        // version, which has no readers yet. Whenever it is not modified in place, its leaves move to a new node.
+        // `self.put` then redirects the only reference to the bucket to that node.
         unsafe {
             let len = bucket.len();
             let own = bucket.version() == heap.current();
@@ -496,7 +502,8 @@ impl Heap {
     /// map that contains the bucket. Returns the slot that must replace the bucket's slot in its parent.
     ///
     /// # Safety
-    /// The bucket is alive and in one of the writer's maps. The caller must replace the bucket with the result.
+    /// `bucket` must be alive and belong to one of the writer's maps. The caller must store the returned slot in the
+    /// parent, in place of the bucket's old slot.
     unsafe fn without(&mut self, bucket: Bucket, index: usize, part: Part) -> Slot {
         // SAFETY: the caller guarantees that the bucket is alive. The bucket is modified in place only if the writer
         // owns it, which means that it was created in the current version.
@@ -604,23 +611,24 @@ impl Nested<'_> {
     }
 }
 
-/// Panics if an entry that is about to be replaced has non-empty nested maps. The replacement might be a clone that
-/// shares those maps, so freeing them could free nodes that are still in use.
+/// Panics if `old`, an entry that is about to be replaced, has non-empty nested maps. Those maps cannot be freed
+/// safely, because the new entry might be a clone of `old` that still uses their nodes.
 fn refuse_nested<E: Entry>(old: &E) {
     let mut entries = 0;
     old.nested(&mut Nested(Visit::Count(&mut entries)));
     assert!(entries == 0, "insert would replace an entry with nested maps: change it with get_mut");
 }
 
-/// Retires each node that was created after version `newer_than` and is in the subtree at `slot`. This includes the
-/// node at `slot` itself and the nodes of nested maps.
+/// Walks the subtree at `slot`, and retires every node that was created after version `newer_than`. The walk includes
+/// the node at `slot` itself and the nodes of nested maps.
 ///
 /// # Safety
 /// The nodes of the subtree must be alive and hold entries of type `E`. They must not be in any garbage list (bag) of
 /// the heap. After the call, the retired nodes must not be reachable from any root of the current version.
 unsafe fn retire_newer<E: Entry>(heap: &mut Heap, slot: Slot, newer_than: u64) {
-    // SAFETY (all blocks below): a retired node may be freed immediately, so children are retired before their parent.
-    // The subtree of an old node can be skipped, because a child is never newer than its parent.
+    // SAFETY (all blocks below): children are retired before their parent, because retiring a node may free it
+    // immediately. If a node is not newer than `newer_than`, its whole subtree is skipped. This is correct because a
+    // child is never newer than its parent.
     match slot.child() {
         Child::Empty => {}
         Child::Leaf(leaf) => {

@@ -13,9 +13,9 @@
 //!   leaf     version | entry
 //! ```
 //!
-//! Every node begins with the number of the version that created it. Only the writer modifies a node. Once `Heap::cut`
-//! has ended the node's version, the node is immutable. A parent is never older than its child, because changing a
-//! child also rewrites the child's ancestors.
+//! Every node begins with the number of the version that created it. The writer alone may modify a node, and only until
+//! `Heap::cut` ends that version. To change an immutable node, the writer copies the node and its ancestors into the
+//! current version. So a parent is never older than its child.
 //!
 //! A slot has 48 bits for the address. That is enough, because user-space addresses fit in 47 bits on x86-64 and 48 on
 //! AArch64. A program can ask mmap for higher addresses, but allocators do not. [`Slot::new`] checks the address of
@@ -31,9 +31,11 @@ use super::part::Part;
 use super::pool::Pool;
 
 const FANOUT_BITS: u32 = FANOUT.trailing_zeros();
-/// The maximum number of branch levels. Together these levels use 48 bits of the hash. The other 16 bits are the tag
-/// that is stored in a leaf's slot. Keys that agree in all 48 bits share one bucket, which cannot be split and may grow
-/// beyond [`BUCKET_SPLIT`].
+/// The maximum number of branch levels. Each level uses some bits of a key's hash to select a child, and all levels
+/// together use 48 bits. The other 16 bits are stored as a tag in the leaf's slot.
+///
+/// If keys have the same 48 bits, no branch can separate them. They stay in one bucket, which may therefore grow beyond
+/// [`BUCKET_SPLIT`].
 pub(super) const DEPTH_MAX: usize = (u64::BITS - TAG_BITS) as usize / FANOUT_BITS as usize;
 /// A bucket that would grow beyond this many leaves becomes a branch.
 pub(super) const BUCKET_SPLIT: usize = 30;
@@ -140,9 +142,11 @@ impl Slot {
         (self.0.addr() >> TAG_SHIFT) as u16
     }
 
-    /// The number of leaves below this slot, determined without reading the node. A removal sums the weights of a
-    /// branch's children to decide whether to replace the branch with a bucket. If this slot itself points to a branch,
-    /// the number is unknown. The result is then so large that the parent branch is not replaced.
+    /// The number of leaves below this slot, determined without reading the node. A slot that points to a branch does
+    /// not store this number, so its weight is `u16::MAX`.
+    ///
+    /// After a removal, the map adds up the weights of a branch's children. If the sum is small, it replaces that
+    /// branch with a bucket. The large weight prevents this when one of the children is itself a branch.
     pub(super) fn weight(self) -> usize {
         match self.0.addr() & KIND_MASK {
             0 => 0,
@@ -196,8 +200,8 @@ impl Bucket {
     /// Allocates a bucket for at least `cap` leaves. Buckets come in only a few sizes, so freed buckets are easy to
     /// reuse.
     ///
-    /// The pool may also split a freed bucket's memory into leaves. A leaf takes 104 bytes for a znode and 16 bytes for
-    /// a child name. Each bucket size can be divided into a mix of such leaves without a remainder.
+    /// The sizes are chosen so that the pool can also reuse a freed bucket's memory for leaves, without waste. A leaf
+    /// takes 104 bytes for a znode and 16 bytes for a child name. Each bucket size is an exact sum of such leaf sizes.
     pub(super) fn allocate(pool: &mut Pool, version: u64, cap: usize) -> Self {
         const CAPS: [usize; 7] = [2, 6, 13, 17, 21, 25, BUCKET_SPLIT];
         // A bucket exceeds the largest of these sizes only if the hashes of its keys collide.
@@ -355,17 +359,19 @@ impl Kind {
 /// Invariant: `address` points to a live node of the given `kind`.
 #[derive(Clone, Copy)]
 pub(super) struct Node {
-    /// The node's address. Its upper bits also record which part of the map the node belongs to (see the `part`
-    /// module). They hold `Part::LAST` minus the part's number. So a plain address, whose upper bits are zero, means
-    /// the default part, `Part::LAST`. [`Slot::new`] has checked that the address itself does not use these bits.
+    /// The node's address. Its top byte is used to record which part of the map the node belongs to (see the `part`
+    /// module). [`Slot::new`] has checked that the address itself does not use that byte.
+    ///
+    /// The byte holds `Part::LAST` minus the part's number. A plain address, whose top byte is zero, therefore stands
+    /// for the default part, `Part::LAST`.
     address: NonNull<u8>,
     kind: &'static Kind,
 }
 
 const PART_SHIFT: u32 = usize::BITS - u8::BITS;
 
-// SAFETY: a `Node` owns its node, as a Box would: branches and buckets are plain words, and leaves hold an `Entry`, which
-// is Send.
+// SAFETY: a `Node` owns the memory that it points to, like a `Box`, and the contents of that memory are `Send`.
+// Branches and buckets hold only plain machine words. Leaves hold an `Entry`, which is `Send`.
 unsafe impl Send for Node {}
 // SAFETY: a `&Node` gives access only to the node's version and size, which never change.
 unsafe impl Sync for Node {}

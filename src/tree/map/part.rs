@@ -1,12 +1,13 @@
 //! Divides a map into parts that a single-pass reader can release one by one.
 //!
-//! A version retains all its nodes while it has a reader. A snapshot reads each entry once over many seconds, while
-//! clients replace thousands of entries per second. Retaining the entries that the snapshot has already written would
-//! waste memory. So the snapshot releases the parts it has passed ([`Pin::give_up`](super::Pin::give_up)), and
-//! [`Heap`](super::Heap) frees them early.
+//! Releasing parts early saves memory during a snapshot. Normally a version keeps all its nodes alive as long as it has
+//! a reader. A snapshot reads its version for many seconds, while clients replace thousands of entries per second.
 //!
-//! A part holds all nodes whose hashes start with the same two digits. A digit is the four bits that select a child in
-//! one branch. Parts are numbered in walk order:
+//! But the snapshot reads each entry only once, so it does not need the parts that it has already written. It releases
+//! these parts ([`Pin::give_up`](super::Pin::give_up)), and [`Heap`](super::Heap) frees them early.
+//!
+//! The trie reads a key's hash as 4-bit digits, starting at the lowest bits. Each digit selects a child at one level.
+//! The first two digits determine the part. Parts are numbered in the order in which a walk of the map visits them:
 //!
 //! ```text
 //!   root                              the last part
@@ -37,21 +38,22 @@ const _: () = assert!(PARTS == u8::MAX as usize + 1);
 impl Part {
     /// The first part. A walk that is still in this part has released nothing.
     pub(super) const FIRST: Self = Self(0);
-    /// The last part, which is released only with the whole version. If a map is not divided into parts, all its nodes
-    /// belong to this one.
+    /// The last part. It is never released early, only when the whole version is released. A map that is not divided
+    /// into parts keeps all its nodes in this part.
     pub(super) const LAST: Self = Self(u8::MAX);
 
     /// The part to which a leaf with this hash belongs.
     #[inline(always)]
     pub(super) fn of_hash(hash: u64) -> Self {
-        // A part is identified by the hash's first two 4-bit digits. The first digit is in the lowest bits, so swap the
-        // two digits to make parts sort in walk order.
+        // The lowest byte of the hash holds the two 4-bit digits that identify the part. A walk is ordered by the first
+        // digit, but that digit is in the low half of the byte. Swap the halves, so that part numbers ascend in walk
+        // order.
         Self((hash as u8).rotate_left(4))
     }
 
-    /// Returns the `Part` of the branch or bucket that is the root's child at index `first`. A walk needs this node
-    /// until it has visited all of the node's descendants. The node therefore belongs to the last of the parts that
-    /// start with the digit `first`.
+    /// Returns the `Part` of a node directly below the root. `first` is the node's index among the root's children. A
+    /// walk needs this node until it has visited all of the node's descendants. So the node belongs to the last part of
+    /// its subtree, for example to part 0x1f if `first` is 1.
     #[inline(always)]
     pub(super) fn below(first: usize) -> Self {
         Self::at(first, FANOUT - 1)

@@ -1,9 +1,11 @@
 //! Memory for nodes. Each node size has a free list, and new memory is taken from large chunks.
 //!
-//! Each write allocates about six small nodes and frees six others, of varying sizes. To serve this pattern, a
-//! general-purpose allocator merges and splits blocks, and so touches neighboring blocks that are not in the CPU cache.
-//! With glibc, that takes a third of a write's time. This pool first reuses the most recently freed node of the
-//! requested size, which is still cached. Nodes have no allocator header and are packed in chunks.
+//! This pool exists because a general-purpose allocator is too slow: with glibc, it takes a third of a write's time.
+//! Each write allocates about six small nodes of varying sizes, and frees about as many. A general-purpose allocator
+//! keeps merging and splitting these blocks. To do so, it touches neighboring blocks that are not in the CPU cache.
+//!
+//! This pool instead reuses the most recently freed node of the requested size, which is still cached. Nodes have no
+//! allocator header and are packed in chunks.
 //!
 //! If the free list of the requested size is empty, the pool splits a larger free block before it uses fresh memory.
 //! This matters because a growing map leaves many larger blocks unused. The map's buckets fill up evenly, so they all
@@ -35,9 +37,9 @@ const CHUNK_LEN_MAX: usize = HUGE_PAGE_LEN;
 /// The huge page size on x86-64, and on AArch64 with 4 KiB base pages.
 pub(super) const HUGE_PAGE_LEN: usize = 2 << 20;
 
-/// The bit in `non_empty` for the free list of branch-sized blocks. These blocks are never split into smaller ones,
-/// because they will be needed again. A growing tree needs more and more branches, and each batch of writes allocates
-/// as many branches as it frees.
+/// Keeps the pool from splitting free blocks that have the size of a branch. The value is the bit of their free list in
+/// `non_empty`. These blocks will soon be needed again: each batch of writes allocates as many branches as it frees. A
+/// growing tree needs even more.
 const WHOLE: u64 = 1 << (BRANCH_LEN / STEP);
 
 const _: () = assert!(POOLED_MAX.is_multiple_of(STEP) && CHUNK_LEN_MIN > POOLED_MAX);
@@ -192,8 +194,8 @@ impl Pool {
             }
         }
         self.non_empty |= other.non_empty;
-        // Keep the unused end of a chunk only if it can hold the largest pooled node. `add_chunk` reuses these ends,
-        // and `allocate` then assumes that the requested node fits.
+        // Keep the unused remainder of a chunk only if the largest pooled node fits in it. `add_chunk` later uses such
+        // a remainder in place of a new chunk. `allocate` then places a node there without checking that it fits.
         let rests = [(NonNull::new(other.rest), other.rest_len)];
         let rests = rests.into_iter().filter_map(|(rest, len)| Some((rest?, len))).chain(other.other_rests.drain(..));
         self.other_rests.extend(rests.filter(|&(_, len)| len >= POOLED_MAX.max(STEP)));
@@ -233,8 +235,8 @@ pub(super) fn chunk(len: usize) -> (NonNull<u8>, Layout) {
 
 /// Allocates from the system allocator.
 pub(super) fn system(layout: Layout) -> NonNull<u8> {
-    // SAFETY: no layout in the map module has size zero: nodes and shared bytes begin with a number, and chunks are not
-    // empty.
+    // SAFETY: `alloc` requires a nonzero size, and every layout in the map module has one. A node contains a version
+    // number, shared bytes contain a reference count, and a chunk is never empty.
     NonNull::new(unsafe { alloc(layout) }).unwrap_or_else(|| handle_alloc_error(layout))
 }
 

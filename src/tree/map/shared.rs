@@ -106,8 +106,9 @@ impl Deref for SharedBytes {
 
     #[inline]
     fn deref(&self) -> &[u8] {
-        // SAFETY: the `len` bytes are initialized. Only `get_mut` can change them, and it needs an exclusive borrow of
-        // their only owner. The result borrows `self`, which rules that out.
+        // SAFETY: the `len` bytes are initialized, and cannot change while the result borrows `self`. Only `get_mut`
+        // can change them. `get_mut` cannot be called on `self` during this borrow, and on a clone it returns `None`
+        // because the bytes are shared.
         unsafe { NonNull::slice_from_raw_parts(self.bytes, self.len as usize).as_ref() }
     }
 }

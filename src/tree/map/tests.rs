@@ -1,5 +1,6 @@
-//! Compares the map with a model under random edits, while versions are held and dropped at random. Every held version
-//! must keep its contents. Each time memory is reclaimed, exactly the reachable nodes must remain allocated.
+//! Compares the map with a model under random edits. The tests also keep versions of the map, and drop them at random.
+//! A version must not change while it is kept. Each time memory is reclaimed, exactly the reachable nodes must remain
+//! allocated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -474,8 +475,9 @@ fn edits_within_a_version_copy_each_node_once() {
     world.end();
 }
 
-/// An old version retains its own nodes, but not nodes that were both created and retired in later versions. To make
-/// this possible, each version has its own list of retired nodes (its bag).
+/// An old version must keep only its own nodes in memory. A node that a later version creates must be freed once it is
+/// retired (replaced or removed) and no version uses it. To make this possible, each version has its own list of
+/// retired nodes, called its bag.
 #[test]
 fn an_old_version_does_not_retain_nodes_of_later_versions() {
     let mut world = World::<GOOD>::new(3);
@@ -621,8 +623,8 @@ fn dropping_the_heap_frees_unpinned_entries() {
 #[cfg_attr(miri, ignore = "it leaks, as it should")]
 fn a_map_that_was_not_cleared_can_still_be_read() {
     let mut world = World::<GOOD>::new(8);
-    // Make the map large. If dropping the heap wrongly freed the map's memory, the allocator would then return that
-    // memory to the operating system.
+    // Make the map large, because the allocator returns large freed blocks to the operating system. If dropping the
+    // heap wrongly frees the map's memory, the reads below then crash instead of passing by luck.
     (0..40_000).for_each(|_| world.edit(40_000));
     let World { heap, map, model, .. } = world;
     let seed = heap.seed();

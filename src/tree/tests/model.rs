@@ -1,6 +1,8 @@
-//! Compares the tree with a simple model under random transactions. The model is a sorted map from path to znode, with
-//! the rules of Apache's `DataTree`. The test also compares older versions, rolls back the newest state, and regularly
-//! recounts all derived totals.
+//! Applies random transactions to the tree and to a simple model, and compares the results. The model is a sorted map
+//! from path to znode, and follows the rules of Apache's `DataTree`.
+//!
+//! The test also keeps some older versions of the tree, and checks that they never change. Occasionally it rolls the
+//! tree back to one of them. At regular intervals, it recounts all totals that the tree maintains.
 
 use super::*;
 use crate::wire::acl::{Acl, Id, Perms};

@@ -105,7 +105,8 @@ fn a_parents_cversion_and_pzxid_only_grow() {
     assert_eq!(world.tree.view().zxid(), Zxid(7));
     world.apply_at(8, OpCode::DELETE, &Txn::Delete { path: "/gone".into() });
     assert_eq!(seen(&world), (10, 8), "deleting a missing child still advances pzxid");
-    // If the child exists, `create` advances the parent's cversion and pzxid but `create2` does not, as in Apache.
+    // Both transactions below fail because the child exists. As in Apache, the failed `create` still advances the
+    // parent's cversion and pzxid, but the failed `create2` does not.
     let txn = create("/a", b"", CreateKind::Persistent, 20);
     assert_eq!(world.apply_at(9, OpCode::CREATE2, &txn).err, ErrorCode::NODE_EXISTS);
     assert_eq!(seen(&world), (10, 8));

@@ -8,9 +8,10 @@ use super::*;
 mod captured {
     /// Server 1's handshake when it connected to server 2.
     pub(super) const HELLO: &str = "ffffffffffff000000000000000000010000000f3132372e302e302e313a3435373830";
-    /// This constant and the following ones each hold the first 44 bytes of a notification. The rest of the
-    /// notification is [`CONFIG`]. In this one, server 1 is looking and votes for itself in round 1. Server 1 sent it
-    /// to servers 2 and 3, and as a reply to observer 4.
+    /// Server 1's notification while it is looking and votes for itself in round 1. Server 1 sent it to servers 2 and
+    /// 3, and as a reply to observer 4.
+    ///
+    /// The notification constants hold only the first 44 bytes. Each notification continues with [`CONFIG`].
     pub(super) const LOOKING: &str =
         "00000000000000000000000100000000000000000000000000000001000000000000000000000002000000b2";
     /// Server 1 sent this notification after it adopted server 2's better vote and moved to server 2's round (7). It

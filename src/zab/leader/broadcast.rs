@@ -12,9 +12,9 @@ use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket, withheld};
 use crate::zab::follows;
 
-/// Maximum number of moved sessions in one ping. A ping lists the sessions that have moved from the learner to another
-/// server. A session that does not fit is listed in a later ping, once the learner reports activity for that session
-/// again.
+/// Maximum number of moved sessions in one ping. The leader uses pings to tell a learner which of its sessions have
+/// moved to another server. If the list is full, a moved session is left out. The leader adds it to a later ping when
+/// the learner next reports activity for it.
 const MOVED_MAX: usize = 4096;
 
 /// An uncommitted proposal.
@@ -35,8 +35,8 @@ pub(super) struct PendingSync {
     pub(super) link: Option<LinkId>,
     /// The sync waits until this zxid is committed.
     after: Zxid,
-    /// The first round of pings that starts after the `sync` request arrived. The request waits until a quorum has
-    /// answered those pings.
+    /// The number of the ping round that a quorum must answer before the leader answers this `sync` request. It is the
+    /// first round that starts after the request's arrival.
     round: u64,
 }
 
@@ -59,8 +59,9 @@ impl Leader {
     /// At the last zxid of the epoch, the leader steps down instead of proposing (ZOOKEEPER-1277). The caller then
     /// drops this transaction and all other uncommitted ones.
     ///
-    /// `ends_batch` marks the last record of a batch. The leader commits only whole batches, because a learner may need
-    /// a snapshot of the committed state. The caller can provide such a snapshot only for the end of a batch.
+    /// `ends_batch` marks the last record of a batch. The leader commits only whole batches, because the caller can
+    /// take a snapshot only at the end of a batch. After a commit in mid-batch, the leader could not send a learner a
+    /// snapshot of the committed state.
     ///
     /// # Panics
     /// If the leader is not established, or the zxid is not the next one.
@@ -148,9 +149,10 @@ impl Leader {
             self.outstanding.pop_front_if(|proposal| proposal.zxid <= through)
         {
             self.outstanding_bytes -= record.len();
-            // A quorum has acknowledged this proposal, which proves that this server still leads. So the `sync`
-            // requests that came before the proposal can be answered. Answer them before sending the COMMIT. An Apache
-            // learner expects responses in request order, and stops answering all its clients if the order is wrong.
+            // Answer the `sync` requests that arrived before this proposal. That is safe, because the quorum's
+            // acknowledgment of the proposal proves that this server still leads. The answers must go out before the
+            // COMMIT, because an Apache learner expects responses in request order. If the order is wrong, that learner
+            // stops answering all its clients.
             self.answer_syncs_while(|sync| sync.after < zxid);
             let activates = designated.filter(|_| zxid == through);
             for (id, link) in self.links.iter().filter(|(_, link)| link.is_forwarding()) {
@@ -218,9 +220,11 @@ impl Leader {
         self.syncs.len()
     }
 
-    /// Queues a client's sync. `after` is the last transaction created before the sync, even if it is not proposed yet.
-    /// If the sync came from a learner, the answer is a SYNC packet. If it came from this server, the answer is
-    /// [`LeaderAction::SyncDone`]. Each server gets its answers in order.
+    /// Queues a client's `sync` request. `after` is the last transaction that was created before the request. That
+    /// transaction may not have been proposed yet.
+    ///
+    /// A request from a learner is answered with a SYNC packet. A request from this server is answered with
+    /// [`LeaderAction::SyncDone`]. Each server gets its answers in the order of its requests.
     pub fn sync_request(&mut self, link: Option<LinkId>, after: Zxid) {
         if self.phase != LeaderPhase::Established || link.is_some_and(|link| !self.links.contains_key(&link)) {
             return;
@@ -230,8 +234,8 @@ impl Leader {
         {
             return self.close(link, format!("more than {SYNCS_MAX} pending sync requests"));
         }
-        // Only pings sent after the `sync` arrived can prove that this server still leads. Followers may have answered
-        // the current round of pings earlier, so wait for the next round.
+        // The `sync` must wait for the next round of pings. Followers may have answered the current round before the
+        // `sync` arrived. Such answers do not prove that this server still leads.
         let round = self.ping_round + 1;
         self.syncs.push_back(PendingSync { link, after, round });
         if self.confirmed_round == self.ping_round {
@@ -264,8 +268,8 @@ impl Leader {
         voters.filter(|id| *id != self.options.my_id).all(|id| self.ending_in_steps.contains(&id))
     }
 
-    /// Sends a ping at once to inform a learner that one of its sessions has moved to another server. Apache's learners
-    /// treat this as an ordinary ping.
+    /// Tells a learner at once that one of its sessions has moved to another server. The notice travels in the data of
+    /// an extra ping. Apache's learners ignore that data and see an ordinary ping.
     pub fn moved_away(&mut self, link: LinkId, session: SessionId) {
         self.still_elsewhere(link, session);
         let (round, bytes, last) = (self.ping_round, self.proposed_bytes, self.last_proposed);
@@ -274,10 +278,12 @@ impl Leader {
         }
     }
 
-    /// Rejects a [`LeaderAction::Revalidate`] for a live session that this learner is not allowed to own. The rejection
-    /// is sent in a ping, where Apache's learners ignore it. The only rejection that they understand is "expired",
-    /// which would end the session for the client. It is better that their client gets no answer, because it then tries
-    /// another server.
+    /// Rejects a [`LeaderAction::Revalidate`] without ending the session. Use this if the session is live, but the
+    /// learner is not allowed to own it.
+    ///
+    /// A normal REVALIDATE reply can only reject a session as "expired", which would end the session for the client. So
+    /// this rejection travels in a ping instead. An Apache learner ignores it there, so its client gets no answer and
+    /// tries another server.
     pub fn withhold(&mut self, link: LinkId, session: SessionId) {
         let (round, bytes, last) = (self.ping_round, self.proposed_bytes, self.last_proposed);
         let Some(entry) = self.links.get_mut(&link).filter(|link| link.moved.len() < MOVED_MAX) else { return };
@@ -287,10 +293,12 @@ impl Leader {
         }
     }
 
-    /// Handles a learner that still reports activity for a session that has moved to another server. The leader tells
-    /// the learner about the move in the next regular ping, not in an extra one. An Apache learner ignores this notice
-    /// and keeps the client's connection open. With extra pings, every request of that client would therefore cause
-    /// another ping.
+    /// Queues a notice that tells a learner that `session` has moved to another server. Call this when the learner
+    /// still reports activity for that session.
+    ///
+    /// The notice waits for the next regular ping, because an Apache learner ignores it and keeps the client's
+    /// connection open. If the leader sent an extra ping for each notice, every further request of that client would
+    /// cause another ping.
     pub fn still_elsewhere(&mut self, link: LinkId, session: SessionId) {
         if let Some(link) = self.links.get_mut(&link).filter(|link| link.moved.len() < MOVED_MAX) {
             link.moved.push(session);

@@ -1,27 +1,31 @@
-//! Lets a learner catch up before NEWLEADER. The leader sends it the records that were committed since its
-//! synchronization began, only as fast as the connection allows.
+//! Lets a learner catch up before NEWLEADER. New records keep committing while the learner synchronizes. The leader
+//! sends those records only as fast as the connection allows.
 //!
 //! Clients keep writing while a learner receives and installs a snapshot. If the leader queued those writes for the
 //! learner, they would fill the leader's memory. So the leader first sends the committed records in pieces, and starts
 //! a piece only after the previous one has been sent. The records come from the [`History`], or from the log on disk if
 //! the history is too short. After the last piece, the leader sends NEWLEADER and then live traffic.
 //!
-//! Installing a snapshot can take minutes. Our learners report that they are still installing ([`INSTALLING`]), and
-//! receive nothing until they finish. Apache's learners send no such report before NEWLEADER, so the leader sends them
-//! the remaining records without waiting.
+//! A learner may need minutes to install a snapshot. Meanwhile, our learners report that they are still installing
+//! ([`INSTALLING`]). The leader then holds back the remaining records until the installation ends. An Apache learner
+//! sends no such report before NEWLEADER, so the leader does not wait for it.
 //!
-//! Between receiving NEWLEADER and acknowledging it, a learner saves its state. An Apache learner also installs its
-//! snapshot in that interval. If the learner is a member, the leader meanwhile queues live traffic in memory. An
-//! untrusted non-member is *paused* instead: the leader sends it nothing until the ACK arrives. The leader then sends
-//! the transactions committed during the pause, in pieces, followed by UPTODATE and live traffic. To the learner, this
-//! packet order looks like heavy write load.
+//! A learner needs time to acknowledge NEWLEADER, because it first saves its state. An Apache learner also installs its
+//! snapshot at this point. If the learner is a member or a trusted non-member, the leader queues live traffic for it in
+//! memory meanwhile.
 //!
-//! A pause must not span the activation of a reconfiguration, because the activation packet cannot be sent later. So at
-//! an activation, the leader closes the links of paused learners ([`Leader::close_paused`]).
+//! An untrusted non-member must not use up the leader's memory, so the leader *pauses* it instead. A paused learner
+//! receives nothing until it has acknowledged NEWLEADER. The leader then sends, in pieces, the transactions that were
+//! committed during the pause. UPTODATE and live traffic follow. The learner needs no special handling, because heavy
+//! write load produces the same packet order.
 //!
-//! If clients write faster than a learner receives the records, that learner never catches up. Even then, the leader
-//! holds only one piece of the learner's missing records in memory. The leader also keeps the log segments that the
-//! learner still needs ([`Leader::log_needed`]), up to a size limit.
+//! When a reconfiguration is activated, the leader closes the links of paused learners ([`Leader::close_paused`]).
+//! These learners would miss the packet that activates the new configuration, and the leader cannot send that packet
+//! later.
+//!
+//! A learner never catches up if clients write faster than it can receive the records. Even then, the leader's memory
+//! use is bounded, because it holds only one piece for that learner at a time. The other records stay on disk: the
+//! leader keeps the log segments that the learner still needs ([`Leader::log_needed`]), up to a size limit.
 
 use bytes::Bytes;
 
@@ -33,14 +37,15 @@ use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket};
 use crate::zab::{History, INSTALLING};
 
-/// The limit on the bytes of new proposals queued for a learner that has not acknowledged NEWLEADER yet. Below the
-/// limit, the learner's keep-alive pings extend the deadline for that ACK. Once the limit is reached, pings no longer
-/// extend the deadline, so that the queue cannot grow forever.
+/// Limits the backlog of a learner that has not acknowledged NEWLEADER yet, in bytes. While the leader waits for that
+/// ACK, it queues new proposals for the learner. Each keep-alive ping from the learner extends the deadline for the
+/// ACK, so the backlog could grow forever. The leader therefore stops extending the deadline once the backlog reaches
+/// this limit.
 pub(super) const UNTAKEN_BYTES_MAX: u64 = 64 << 20;
 
 impl Leader {
-    /// Tells the leader that this link has sent everything that was queued before [`LeaderAction::TellWhenSent`].
-    /// `history` must end at the same zxid as the tree.
+    /// Call this in response to [`LeaderAction::TellWhenSent`], once link `id` has sent everything that was queued
+    /// before that action. `history` must end at the same zxid as the tree.
     pub fn sent(&mut self, now: Instant, id: LinkId, history: &History) {
         self.sync_progress(now, id);
         self.catch_up(id, history);
@@ -49,9 +54,9 @@ impl Leader {
     /// Handles a keep-alive ping from a synchronizing learner. The ping also shows whether the learner is still
     /// installing the snapshot.
     ///
-    /// The ping extends the learner's deadline only after the whole snapshot has been sent. Otherwise a peer could send
-    /// pings but never read. Its link would stay open forever, and the snapshot's version of the tree would stay in
-    /// memory.
+    /// While a snapshot is still being sent, pings do not extend the learner's deadline. If they did, a peer could keep
+    /// its link open forever by sending pings and never reading. The leader would then have to keep the snapshot's
+    /// version of the tree in memory forever.
     pub(super) fn sign_of_life(&mut self, now: Instant, id: LinkId, sign: &QuorumPacket, history: &History) {
         let Some(link) = self.links.get_mut(&id) else { return };
         link.is_installing = sign.zxid == INSTALLING;
@@ -66,8 +71,8 @@ impl Leader {
         }
     }
 
-    /// Resumes the catch-up of learners whose next records were not yet durable in this server's log. Call it
-    /// periodically.
+    /// Resumes the catch-up of waiting learners. A learner has to wait, for example, when the next records that it
+    /// needs are not yet durable in the leader's log. Call this periodically.
     pub fn look_into_log(&mut self, history: &History) {
         let waiting = self.links.iter().filter(|(_, link)| link.is_waiting).map(|(id, _)| *id);
         for id in waiting.collect::<Vec<_>>() {
@@ -75,15 +80,15 @@ impl Leader {
         }
     }
 
-    /// Returns the zxid after which the leader must keep all log records, because learners that are catching up still
-    /// need them. Returns `None` if no learner is catching up.
+    /// Tells which part of the log is still needed by learners that are catching up. The leader must keep every record
+    /// whose zxid is higher than the returned one. Returns `None` if no learner is catching up.
     pub fn log_needed(&self) -> Option<Zxid> {
         let needs_log = |link: &&Link| link.is_catching_up() || link.stage == Handshake::Paused;
         self.links.values().filter(needs_log).map(|link| link.taken).min()
     }
 
-    /// Sends the next piece of records, and NEWLEADER after the last piece. Call it only when all earlier pieces have
-    /// been sent.
+    /// Sends the learner the next piece of the records that it lacks. After the last piece, sends NEWLEADER, or
+    /// UPTODATE if the learner was paused. Call this only after the connection has sent all earlier pieces.
     pub(super) fn catch_up(&mut self, id: LinkId, history: &History) {
         let Some(link) = self.links.get_mut(&id).filter(|link| link.is_catching_up()) else { return };
         let mut sent = link.sent;
@@ -141,8 +146,9 @@ impl Leader {
     fn send_new_leader(&mut self, id: LinkId) {
         let text = Bytes::from(self.configuration_for_new_leader().to_text());
         self.send(id, QuorumPacket::with_data(PacketType::NEWLEADER, self.start_of_epoch(), text));
-        // An untrusted non-member gets no new proposals until it acknowledges NEWLEADER. Other learners get them at
-        // once. If the leader is not established yet, there are no new proposals, so no learner is paused.
+        // Pause the learner if it is an untrusted non-member. A paused learner gets no new proposals until it
+        // acknowledges NEWLEADER. All other learners get new proposals at once. A leader that is not yet established
+        // makes no proposals, so it does not need to pause any learner.
         let is_paused =
             self.phase == LeaderPhase::Established && self.links.get(&id).is_some_and(|link| self.is_limited(link));
         if !is_paused {
@@ -161,8 +167,9 @@ impl Leader {
         self.catch_up(id, history);
     }
 
-    /// Closes the links of paused learners when a reconfiguration is activated. Otherwise these learners would later
-    /// receive the reconfiguration as an ordinary committed record, and would never activate it.
+    /// Disconnects the learners whose synchronization is paused or resuming. Call this when a reconfiguration is
+    /// activated. Otherwise these learners would later receive the reconfiguration as an ordinary committed record, and
+    /// would never activate it.
     pub(super) fn close_paused(&mut self) {
         for id in [self.links_in(Handshake::Paused), self.links_in(Handshake::Resuming)].concat() {
             self.close(

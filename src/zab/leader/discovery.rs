@@ -1,5 +1,6 @@
-//! Establishes an elected leader: chooses the epoch, then waits for a quorum to accept it and to acknowledge NEWLEADER
-//! (`getEpochToPropose`, `waitForEpochAck`, `waitForNewLeaderAck`, `startZkServer`).
+//! Establishes the epoch of a newly elected leader. The leader first chooses the epoch and waits for a quorum to accept
+//! it. It then waits for a quorum to acknowledge NEWLEADER. Apache does this in `getEpochToPropose`, `waitForEpochAck`,
+//! `waitForNewLeaderAck` and `startZkServer`.
 
 use std::time::Duration;
 
@@ -48,8 +49,8 @@ impl Leader {
         }
         self.limit_strangers();
         if is_collecting {
-            // Only members can raise the new epoch. A non-member that has accepted a higher epoch may therefore be
-            // unable to join.
+            // The new epoch must exceed the accepted epoch of every member that has connected. Non-members do not count
+            // here. So a non-member may be unable to join, because it has already accepted a higher epoch.
             if self.options.is_member(server) {
                 self.epoch = self.epoch.max(Epoch(accepted.0 + 1));
             }
@@ -61,8 +62,8 @@ impl Leader {
         } else if self.phase > LeaderPhase::SavingAccepted
             && accepted > self.epoch
             && self.options.is_member(server)
-            // A member with another ensemble's data skips this branch. It gets LEADERINFO below, and then refuses to
-            // join.
+            // Ignore the higher epoch of a member whose data comes from another ensemble. That member gets LEADERINFO
+            // in the next branch, and then refuses to join.
             && !info.history.contradicts(self.options.history)
         {
             Self::check_leap(server, accepted, self.epoch)?;
@@ -103,12 +104,12 @@ impl Leader {
         Ok(server)
     }
 
-    /// If the leader's history has no id yet, adopts the id that a member reports. The id can be missing after an
-    /// Apache server or an earlier release was leader. If the leader generated a new id instead, that member would have
-    /// to fetch a full snapshot.
+    /// Adopts the history id that a member reports (`told`), if this leader has none of its own. The leader can lack an
+    /// id when the previous leader was an Apache server or an earlier release. Adopting the id spares the member a full
+    /// snapshot, which it would need if the leader used a new id.
     ///
-    /// The leader does not adopt the id of a history that began with an empty tree or with a restore. The leader's own
-    /// data may be older than that history and unrelated to it.
+    /// Two kinds of id are never adopted, because they mark a fresh start: from an empty tree, or from a restore. The
+    /// leader's own data may be older than that fresh start, and so belong to a different history.
     fn take_name(&mut self, told: HistoryId) {
         let can_take = told != HistoryId::UNKNOWN && !told.is_younger_than(HistoryId::UNKNOWN) && !told.is_restored();
         if !self.options.is_named && can_take && self.summary.last.epoch() > Epoch(0) {
@@ -116,8 +117,8 @@ impl Leader {
         }
     }
 
-    /// Fails if the epoch that `server` has accepted exceeds this leader's `epoch` by more than [`Epoch::LEAP_MAX`].
-    /// Such a server may have data from another ensemble.
+    /// Rejects a server whose `accepted` epoch is more than [`Epoch::LEAP_MAX`] above this leader's `epoch`. Such a
+    /// server may have data from another ensemble.
     fn check_leap(server: ServerId, accepted: Epoch, epoch: Epoch) -> Result<(), String> {
         if accepted.is_in_reach_of(epoch) {
             return Ok(());
@@ -128,7 +129,8 @@ impl Leader {
         ))
     }
 
-    /// Makes the choice of the epoch final once a quorum has connected. The epoch is saved before it is announced.
+    /// Settles on the new epoch if a quorum has connected. The leader first saves the epoch to disk, and only then
+    /// announces it to the learners.
     pub(super) fn try_decide_epoch(&mut self) {
         if self.has_quorum(&self.connecting) {
             self.phase = LeaderPhase::SavingAccepted;
@@ -179,7 +181,8 @@ impl Leader {
             return Ok(());
         }
         link.stage = Handshake::AwaitEpochQuorum;
-        // A current epoch of -1 means "do not count me", for example because the learner accepted this epoch before.
+        // A learner sends -1 as its current epoch if it must not count towards the quorum for the new epoch. For
+        // example, it does so if it had already accepted the new epoch before this handshake.
         let theirs = u32::try_from(current).ok().map(|current| Summary { current: Epoch(current), last: packet.zxid });
         let ahead = theirs.filter(|theirs| *theirs > self.summary);
         if theirs.is_some() && packet.zxid >= Zxid::ZERO && self.options.decides_term(server, observer) {
@@ -196,13 +199,15 @@ impl Leader {
         Ok(())
     }
 
-    /// Whether a quorum has promised to follow this epoch, and the leader has every record that an earlier quorum may
-    /// have acknowledged.
+    /// Whether the new epoch is accepted, which requires two things. First, a quorum has promised to follow this epoch.
+    /// Second, the leader has every record that an earlier quorum may have acknowledged.
     ///
-    /// A server is *ahead* if its history is longer than the leader's. Normally such a server does not count towards
-    /// this quorum. As an exception, it can count towards the quorum of the proposed configuration, and its extra
-    /// records are then truncated. It never counts towards the quorum of the committed configuration, because a voter
-    /// of that configuration that is ahead can become leader itself.
+    /// A server is *ahead* if its history is longer than the leader's. Its promise normally does not count.
+    ///
+    /// The exception is a pending reconfiguration, where the leader needs a quorum of both the committed and the
+    /// proposed configuration. A server that is ahead may count towards the quorum of the proposed configuration. The
+    /// leader then truncates that server's extra records. Such a server never counts towards the quorum of the
+    /// committed configuration. If it is a voter there, it can become leader itself instead.
     fn is_accepted(&self) -> bool {
         let electing: Vec<_> = self.electing.iter().copied().collect();
         let may_overrule = self.options.is_counted
@@ -211,16 +216,16 @@ impl Leader {
         self.has_quorum(&self.electing) || may_overrule && self.has_quorum(self.electing.union(&self.ahead))
     }
 
-    /// Whether a reconfiguration was proposed in this leader's current epoch, but this leader's log ends before the
-    /// reconfiguration's record.
+    /// Whether this leader knows of a proposed reconfiguration that is missing from its log. Only a proposal from the
+    /// leader's current epoch counts.
     ///
-    /// If so, the servers that the reconfiguration adds may be ahead of this leader. The leader is allowed to truncate
-    /// their histories under one condition, which the caller must check. The servers that are not ahead must form a
-    /// quorum of the committed configuration.
+    /// In that case, the servers that the reconfiguration adds may be ahead of this leader. The leader may truncate
+    /// their histories only if the servers that are not ahead form a quorum of the committed configuration. The caller
+    /// must check this condition.
     ///
-    /// Truncation is then safe, because no server in that quorum has acknowledged the reconfiguration or a later
-    /// leader. So the reconfiguration never took effect, and the added servers cannot have committed anything on their
-    /// own.
+    /// Truncation is then safe, because the reconfiguration never took effect. No server in that quorum has
+    /// acknowledged the reconfiguration, and none has accepted the history of a later leader. So the added servers
+    /// cannot have committed anything on their own.
     fn lacks_proposal(&self) -> bool {
         let proposal = Zxid(self.options.newest().version);
         proposal.0 > self.options.membership.version
@@ -246,9 +251,9 @@ impl Leader {
 
     /// Handles the learner's first packet after NEWLEADER, which is normally the ACK of NEWLEADER.
     ///
-    /// Apache 3.8 learners log records while they acknowledge NEWLEADER, so the ACK of a proposal may arrive first
-    /// (ZOOKEEPER-4685). Such an early ACK is not an error. The leader records it and keeps waiting. The early ACK
-    /// counts towards a commit only after the ACK of NEWLEADER has arrived.
+    /// The ACK of a proposal may arrive first, which is not an error (ZOOKEEPER-4685). An Apache 3.8 learner is already
+    /// logging proposals while it handles NEWLEADER. The leader remembers such an early ACK and keeps waiting. The
+    /// early ACK counts towards a commit only after the ACK of NEWLEADER has arrived.
     pub(super) fn first_ack(
         &mut self,
         now: Instant,
@@ -307,8 +312,9 @@ impl Leader {
             self.up_to_date(now, id);
         }
         if self.retires_at_tick.is_none() {
-            // If this process was suspended, the learners may have left after acknowledging NEWLEADER. So ping them,
-            // and answer clients only after a quorum has replied.
+            // The ACKs of NEWLEADER may be stale. This process may have been suspended after they were sent, and the
+            // learners may have left meanwhile. So ping the learners, and answer clients only after a quorum has
+            // replied.
             self.now = now;
             self.ping_all();
         }
@@ -325,9 +331,9 @@ impl Leader {
         }
     }
 
-    /// Tells the leader that a voter is looking for another leader (`reportLookingSid`, ZOOKEEPER-3109). The leader
-    /// steps down at once if `leader.maxTimeToWaitForEpoch` has passed and it still has not chosen its epoch. It does
-    /// not wait for initLimit in that case.
+    /// Tells the leader that a voter is looking for another leader (`reportLookingSid`, ZOOKEEPER-3109). This matters
+    /// only if the leader has already waited longer than `leader.maxTimeToWaitForEpoch` to choose its epoch. The leader
+    /// then steps down at once, instead of waiting for initLimit.
     pub fn voter_looking(&mut self, now: Instant, voter: ServerId) {
         let Some(wait) = self.options.max_time_to_wait_for_epoch_ms else { return };
         if self.phase == LeaderPhase::CollectingEpochs

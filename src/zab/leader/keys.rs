@@ -1,6 +1,6 @@
-//! Tracks whether the servers of an ensemble support a session password key (see `session::password`). Apache's servers
-//! and earlier releases of this server do not support the key. On those servers, a client cannot resume its session
-//! with a password that is derived from the key.
+//! Tracks whether all servers of an ensemble can check session passwords that are derived from a key. That key is
+//! called the session password key (see `session::password`). Apache's servers and earlier releases of this server do
+//! not support it. A client with such a password therefore cannot resume its session on those servers.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use crate::wire::quorum::{LearnerInfo, PacketType, QuorumPacket};
 use crate::wire::session_key::KeyUse;
 use crate::zab::Strangers;
 
-/// After the leader stops using the session password key, a server that does not support the key must wait this long
-/// before joining. During the delay, clients reconnect and get passwords that the joining server can check. The Java
-/// client waits up to a second before it reconnects.
+/// How long a server must wait to join if it does not support the session password key. The delay starts when the
+/// leader stops using the key. During the delay, clients reconnect and get new passwords that the joining server can
+/// check. The Java client waits up to a second before it reconnects, so the delay must be longer than that.
 const RECONNECT: Duration = Duration::from_secs(2);
 
 /// The state from which the leader decides whether the ensemble can use a session password key.
@@ -39,7 +39,8 @@ pub enum KeyPlan {
 }
 
 impl Leader {
-    /// Sets whether clients may have received passwords derived from the key. Call it whenever that may have changed.
+    /// Tells the leader whether the session password key is in use, meaning that clients may hold passwords derived
+    /// from it. Call this whenever the answer may have changed.
     pub fn set_key_in_use(&mut self, now: Instant, is_in_use: bool) {
         if std::mem::replace(&mut self.keys.is_in_use, is_in_use) && !is_in_use {
             self.keys.withdrawn = Some(now);
@@ -54,8 +55,8 @@ impl Leader {
     /// Decides whether to activate or withdraw the key from which session passwords are derived. `own` tells whether
     /// this server supports such keys.
     ///
-    /// After a server without key support disconnects, the leader waits for `initLimit` before it activates a key,
-    /// because that server may only be restarting.
+    /// When a server without key support disconnects, it may only be restarting. So the leader activates a key only
+    /// after that server has been gone for `initLimit`.
     pub fn plan_key(&mut self, now: Instant, own: KeyUse, is_in_use: bool) -> Option<KeyPlan> {
         // Ignore untrusted non-members: clients do not depend on them, and anybody can connect as one.
         let counts = |link: &&Link| link.held.is_some() || link.stage > Handshake::Greeting && !self.is_limited(link);
@@ -82,16 +83,17 @@ impl Leader {
     }
 
     /// Call this when the leader has proposed `plan` for the session password key. It updates the `KeyUse` of every
-    /// learner that supports the key. The update is immediate, because all these learners will receive the proposal.
+    /// learner that supports the key. It does not wait for the commit, because all these learners will receive the
+    /// proposal.
     pub fn key_proposed(&mut self, plan: KeyPlan) {
         for link in self.links.values_mut().filter(|link| link.key != KeyUse::Unable) {
             link.key = if plan == KeyPlan::Use { KeyUse::InUse } else { KeyUse::Unused };
         }
     }
 
-    /// Whether a connecting server must wait because it does not support the session password key. Such a server cannot
-    /// verify passwords derived from the key, so clients first need time to get new passwords. While the server waits,
-    /// the leader holds back its first packet without processing it.
+    /// Whether a connecting server must wait before it joins. A server that does not support the session password key
+    /// cannot verify the passwords derived from that key. It therefore waits until the clients have had time to get new
+    /// passwords. Meanwhile, the leader stores the server's first packet and does not process it.
     pub(super) fn keeps_waiting(&mut self, now: Instant, id: LinkId, server: ServerId, packet: &QuorumPacket) -> bool {
         let key = KeyUse::read(packet);
         let counts = self.options.is_member(server) || self.options.strangers == Strangers::Accepted;
@@ -110,13 +112,15 @@ impl Leader {
         of_followers.filter_map(|packet| LearnerInfo::decode(packet.data.as_deref()).server)
     }
 
-    /// The earliest time at which a server that does not support the session password key may join. `None` if the key
-    /// must be withdrawn first.
+    /// The earliest time at which the leader admits a server that does not support the session password key. Returns
+    /// `None` if an established leader is still using the key. The joining server must then wait until the leader stops
+    /// using it.
     fn admits_unable_at(&self) -> Option<Instant> {
         let ticks = |count| Duration::from_millis(self.options.tick_ms) * count;
         match (self.phase, self.keys.is_in_use) {
             (LeaderPhase::Established, true) => None,
-            // Delay the joining server by only one tick, because the leader may need it for a quorum.
+            // The leader is still waiting for a quorum, and may need the joining server to complete it. So that server
+            // waits only one tick.
             (LeaderPhase::CollectingEpochs, true) => Some(self.started + ticks(1)),
             (_, true) => Some(self.started + ticks(3)),
             (_, false) => Some(
@@ -125,7 +129,8 @@ impl Leader {
         }
     }
 
-    /// Admits the servers that had to wait because they cannot use the session key, once their waiting time has ended.
+    /// Lets waiting servers join once their delay has ended. These servers had to wait because they do not support the
+    /// session password key.
     pub(super) fn admit_waiting(&mut self, now: Instant) {
         if !self.links.values().any(|link| link.held.is_some()) || self.admits_unable_at().is_none_or(|at| now < at) {
             return;
@@ -157,7 +162,8 @@ impl Leader {
 }
 
 impl Link {
-    /// Whether the server on this link has sent its id. This includes a server that is still waiting to join.
+    /// Whether the server on this link has sent its id. The result is also true if the leader is still holding back the
+    /// packet that contains the id.
     fn has_said_who(&self) -> bool {
         self.stage > Handshake::Greeting || self.held.is_some()
     }

@@ -1,13 +1,15 @@
-//! The leader's lease: the time until which it may answer reads without asking a quorum. The lease limits how stale
-//! those reads can be. If another leader has taken over and ended a client's session, this leader stops answering that
-//! client within two ticks.
+//! The leader's lease: the time until which it may answer reads without asking a quorum.
+//!
+//! The lease limits how stale those reads can be. For example, a new leader may take over and end a client's session
+//! without the old leader's knowledge. The old leader then stops answering that client within two ticks.
 //!
 //! An answer to a ping proves that the follower still followed this leader when the ping was sent. So the lease starts
 //! at the send time of the newest ping round that a quorum has answered. It does not start when the answers are read,
 //! because they may have waited in the socket while this process was suspended.
 //!
-//! Other packets do not renew the lease, because they may have waited in a backlog. If a link is so saturated that the
-//! lease expires, all members stop taking requests, and the backlog drains.
+//! Only answers to pings renew the lease, because other packets may have waited in a backlog for an unknown time. On a
+//! saturated link, the pings can be delayed so much that the lease expires. This corrects itself: all members then stop
+//! taking requests, so the backlog drains.
 
 use std::collections::VecDeque;
 
@@ -55,10 +57,10 @@ impl Leader {
 
     /// Answers the learners' requests to renew their leases. An answer tells the learner that it is still up to date.
     ///
-    /// This leader may have been replaced, so a learner's lease must not last much longer than the leader's own. The
-    /// leader therefore answers a request only if a quorum has answered a recent ping round. Recent means that the
-    /// round began at most a quarter tick before the request arrived. If there is no such round, the leader first
-    /// starts one.
+    /// A learner's lease must not last much longer than the leader's own, because a new leader may already have taken
+    /// over. So the leader answers a request only after a quorum has answered a recent round of pings. A round is
+    /// recent enough if it began no earlier than a quarter tick before the request arrived. If no such round has begun,
+    /// the leader starts one.
     pub(super) fn answer_questions(&mut self) {
         if self.links.values().all(|link| link.questions.is_empty()) {
             return;

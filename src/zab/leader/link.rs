@@ -61,8 +61,8 @@ pub(super) struct Link {
     pub(super) peer_last: Zxid,
     /// During catch-up: the last committed record queued for sending.
     pub(super) sent: Zxid,
-    /// During catch-up: the last committed record that is known to have left the send queue. The leader retains the log
-    /// records that follow this one, because it may still have to read them for the learner.
+    /// During catch-up: the last committed record that is known to have left the send queue. The leader keeps all later
+    /// records in its log, because it may still have to send them to this learner.
     pub(super) taken: Zxid,
     /// Whether the leader has paused this learner's catch-up although the send queue is empty. The leader waits either
     /// for the learner to install a snapshot, or for the next records to become durable in the leader's own log.
@@ -83,8 +83,8 @@ pub(super) struct Link {
     /// Sessions that have moved from this learner to another server. The next ping lists them, so that the learner
     /// closes their connections.
     pub(super) moved: Vec<SessionId>,
-    /// The leader's `proposed_bytes` counter, as of the last proposal that this link is known to have sent. The
-    /// counter's current value minus this value is an estimate of the link's backlog.
+    /// How much of the leader's `proposed_bytes` the learner is assumed to have received. It advances when the learner
+    /// answers a ping. The difference `proposed_bytes - taken_bytes` estimates the link's backlog.
     pub(super) taken_bytes: u64,
     /// The last ping round that the learner answered.
     pub(super) confirmed_round: u64,
@@ -124,8 +124,11 @@ impl Link {
         }
     }
 
-    /// Builds a ping for `round`, unless too many pings are unanswered. `proposed_bytes` is the total size of all
-    /// proposals so far.
+    /// Builds this learner's ping for the ping round `round`. Returns `None` if the learner is not serving yet, or has
+    /// too many unanswered pings.
+    ///
+    /// `proposed_bytes` is the total size of all proposals so far. When the learner answers the ping, the leader knows
+    /// that the learner has received these bytes.
     pub(super) fn ping(&mut self, round: u64, proposed_bytes: u64, last_proposed: Zxid) -> Option<QuorumPacket> {
         if self.stage != Handshake::Serving || self.pings.len() >= PINGS_MAX {
             return None;
@@ -140,9 +143,9 @@ impl Link {
 
     /// Records a lease request from the learner, or drops it if too many are unanswered.
     ///
-    /// Dropping a request is safe. The learner assumes that each answer belongs to its oldest unanswered request, and
-    /// measures the lease from when that request was sent. After a drop, the learner matches answers with requests that
-    /// are too old, so its lease can only end earlier.
+    /// Dropping a request is safe, because it can only shorten the learner's lease. The learner matches each answer
+    /// with its oldest unanswered request. It measures the lease from the time at which it sent that request. After a
+    /// drop, it matches each answer with an older request than the leader meant, so the lease ends earlier.
     pub(super) fn asked(&mut self, now: Instant) {
         if self.questions.len() < QUESTIONS_MAX {
             self.questions.push_back(now);
@@ -159,8 +162,9 @@ impl Link {
         matches!(self.stage, Handshake::CatchingUp | Handshake::Resuming)
     }
 
-    /// Whether the learner receives live PROPOSAL, COMMIT and INFORM packets. This starts when the leader sends
-    /// NEWLEADER. For a paused learner, it starts only when the learner has caught up.
+    /// Whether the learner receives live PROPOSAL, COMMIT and INFORM packets. Normally it does as soon as the leader
+    /// has sent NEWLEADER. A learner in the stage `Paused` must first acknowledge NEWLEADER, and then catch up on the
+    /// records that it missed.
     pub(super) fn is_forwarding(&self) -> bool {
         self.stage >= Handshake::AwaitNewLeaderAck
     }

@@ -10,20 +10,22 @@
 //!
 //! This leader differs from Apache's in three ways, which the next three paragraphs describe.
 //!
-//! A member may have accepted a later epoch from another leader that has since failed. That member cannot join this
-//! leader, so it has to wait. Once this leader has led for initLimit, it steps down, so that the next leader can choose
-//! an epoch above the member's ([`Leader::promised_beyond`]). It is always safe to step down and to choose a later
-//! epoch. A member that keeps reporting higher epochs causes at most one election per initLimit. A non-member cannot
-//! cause an election.
+//! First, this leader steps down if a member cannot join because it has accepted a later epoch. That happens when
+//! another leader proposed the later epoch and then failed. The next leader can choose an epoch above the member's
+//! ([`Leader::promised_beyond`]), so that the member can join. Stepping down and choosing a later epoch are always
+//! safe. This leader steps down only after it has led for initLimit. So a member that keeps reporting higher epochs
+//! causes at most one election per initLimit. A non-member cannot cause an election.
 //!
-//! A leader can establish its epoch even if its quorum needs a member that is ahead (has a longer history than the
-//! leader). This case arises when a proposed configuration adds that member (seed 1250 of the simulator). The member
-//! cannot become leader itself, because the voters do not know it yet. Before the leader truncates the member's extra
-//! records, it checks that every possible quorum contains a server that is not ahead. Such a server lacks the extra
-//! records. So no quorum can have acknowledged them, and truncating them is safe.
+//! Second, this leader can establish its epoch with the help of a member whose history is longer than the leader's.
+//! This is necessary when a proposed configuration adds that member, and the new quorum needs it (seed 1250 of the
+//! simulator). The member cannot become leader itself, because the voters do not know it yet. Before the leader
+//! truncates the member's extra records, it checks that they were never committed. The check passes if every possible
+//! quorum contains a server whose history is no longer than the leader's. Such a server lacks the extra records, so no
+//! quorum can have acknowledged them.
 //!
-//! The leader answers a SYNC only after a quorum has answered a ping that was sent after the SYNC arrived. So a leader
-//! that was replaced without noticing answers no SYNC, and a read after a sync is linearizable.
+//! Third, a read after a sync is linearizable. When a SYNC arrives, the leader waits until a quorum has responded to a
+//! new ping, and only then answers. A leader that has been replaced gets no such quorum. It therefore answers no SYNC,
+//! even if it still believes that it leads.
 
 mod broadcast;
 mod catch_up;
@@ -102,9 +104,11 @@ pub enum LeaderAction {
         /// The snapshot's zxid.
         zxid: Zxid,
     },
-    /// Send the committed records from the log, starting with the one that follows `after` and ending with `through`.
-    /// They are already durable. Send each as PROPOSAL and COMMIT, in order with everything else on this link. If the
-    /// records cannot be read, close the link and call [`Leader::link_closed`].
+    /// Read committed records from the log and send them to the learner. Start with the first record after the zxid
+    /// `after`, and end with the record at `through`. All of these records are already durable.
+    ///
+    /// Send each record as PROPOSAL and COMMIT, in order with everything else on this link. If the records cannot be
+    /// read, close the link and call [`Leader::link_closed`].
     SendLog {
         /// The learner's connection.
         link: LinkId,
@@ -137,20 +141,21 @@ pub enum LeaderAction {
         /// The last committed zxid.
         through: Zxid,
     },
-    /// Reports that a new configuration is now active. This action normally follows a `Commit` action whose last record
-    /// is the reconfiguration. If the configuration was proposed in an earlier term, this action can instead come
-    /// before the `Established` action.
+    /// Reports that a new configuration is now active. This action normally comes after the `Commit` action whose last
+    /// record is the reconfiguration. A configuration that was proposed in an earlier term can become active sooner,
+    /// even before the `Established` action.
     ///
-    /// If `designated` is another server, this leader commits nothing more. Its term then ends when all learners have
-    /// left, or after syncLimit.
+    /// If `designated` is another server, this leader commits nothing more. It steps down once all its learners have
+    /// disconnected, or after syncLimit at the latest.
     Activate {
         /// The new configuration.
         membership: Arc<Membership>,
         /// The server that is to lead under the new configuration.
         designated: ServerId,
     },
-    /// A quorum of the newly activated configuration has saved that configuration as committed. These servers can now
-    /// restart without the servers of the previous configuration, so the client that sent `reconfig` can be answered.
+    /// The client that sent `reconfig` can now be answered. The new configuration is active, and a quorum of its voters
+    /// has saved it as committed. After a restart, these voters no longer need the servers of the previous
+    /// configuration.
     Saved,
     /// A learner forwarded a client request. Requests from one link keep their order. For a `sync` request, the caller
     /// must first handle all earlier requests, then pass the `sync` to [`Leader::sync_request`].
@@ -182,7 +187,7 @@ pub enum LeaderAction {
         /// Sessions and their timeouts in milliseconds.
         sessions: Vec<(SessionId, i32)>,
     },
-    /// A local client's `sync` request is complete. It is the oldest one that was queued for local clients with
+    /// The oldest pending `sync` request from this server's own clients is complete. Such requests are queued with
     /// [`Leader::sync_request`].
     SyncDone,
     /// The term is over: close all links and start an election. This is the last action.
@@ -380,8 +385,9 @@ impl Leader {
         self.retire_if_alone();
     }
 
-    /// Call this while the learner on `link` is still receiving or installing the history. The call extends the
-    /// learner's deadline. If the learner is a voter, the call also extends the deadline of the leader's current phase.
+    /// Extends the deadline of the learner on `link`, because that learner is still receiving or installing the
+    /// history. If the learner is a voter, the leader also extends its own deadline for completing the synchronization
+    /// phase.
     pub fn sync_progress(&mut self, now: Instant, link: LinkId) {
         let deadline = now + self.options.init_timeout();
         let alive = self.tick + u64::from(self.options.init_limit);
@@ -537,8 +543,9 @@ impl Leader {
         }
     }
 
-    /// Steps down if a member cannot join because it has promised a higher epoch to another leader. The next leader can
-    /// then choose an epoch above the promised one. Does nothing until the current term has lasted `initLimit`.
+    /// Steps down if a member cannot join because it has accepted a higher epoch from another leader. The next leader
+    /// can then choose an epoch above the member's, so that the member can join. Does nothing until the current term
+    /// has lasted `initLimit`.
     pub(super) fn make_room_for_promises(&mut self, now: Instant) {
         if self.established.is_none_or(|since| now.since(since) < self.options.init_timeout()) {
             return;
@@ -552,8 +559,8 @@ impl Leader {
         }
     }
 
-    /// The highest epoch that a member has promised to another leader, if it is higher than this leader's epoch. The
-    /// next epoch must exceed the returned one.
+    /// The highest epoch that a member has accepted from another leader. Returns `None` unless that epoch is higher
+    /// than this leader's epoch. The next time this server leads, it must choose an epoch above the returned one.
     pub const fn promised_beyond(&self) -> Option<Epoch> {
         self.promised_beyond
     }
@@ -582,9 +589,10 @@ impl Leader {
                 return self.retire_if_overdue();
             }
             let mut alive = vec![self.options.my_id];
-            // Observers send no ACKs for proposals, so they do not count toward the quorum, even if a proposed
-            // configuration makes them voters. During the term's first `syncLimit` ticks, however, such observers do
-            // count. This gives them time to reconnect as followers.
+            // A learner that is connected as an observer normally does not count toward the quorum, because it
+            // acknowledges no proposals. This holds even if a proposed configuration makes it a voter. The term's first
+            // `syncLimit` ticks are an exception. During those ticks the new voter does count, so that it has time to
+            // reconnect as a follower.
             let is_starting = self.tick <= u64::from(self.options.sync_limit);
             let alive_links = self
                 .links
@@ -602,9 +610,9 @@ impl Leader {
         self.ping_all();
     }
 
-    /// Like `poll`, but does not check whether new ACKs commit a proposal. If several packets arrive together, call
-    /// this between them and call `poll` after the last one. Each packet then sees the effects of the previous one, but
-    /// the check for commits runs only once.
+    /// Like `poll`, but does not check whether new ACKs commit a proposal. When several packets arrive together, call
+    /// this method between the packets, and call `poll` after the last one. The actions of each packet then run before
+    /// the next packet is handled, but the commit check runs only once.
     pub fn poll_between(&mut self) -> Option<LeaderAction> {
         self.actions.pop_front()
     }
@@ -621,8 +629,10 @@ impl Leader {
 
     /// Whether the live followers could elect another leader without this server.
     ///
-    /// Followers that wait for the withdrawal of the session password key count too. A leader with a full disk cannot
-    /// log that withdrawal, so they would wait forever (seed 246025 of the simulator).
+    /// Followers that are still waiting to join count too. Such a follower does not support the key from which session
+    /// passwords are derived. To admit it, the leader must first log a transaction that stops the use of the key. A
+    /// leader with a full disk cannot log that transaction, so the follower would wait forever (seed 246025 of the
+    /// simulator).
     pub fn is_dispensable(&self) -> bool {
         let others = self
             .links

@@ -10,9 +10,11 @@ use super::{Leader, LeaderAction, LeaderPhase, LinkId};
 use crate::ids::{ServerId, Zxid};
 use crate::quorum::{HostPort, Membership};
 
-/// An active configuration that has not yet been saved by a quorum. A member saves the configuration as soon as it
-/// learns of the activation. Until the save completes, the member neither answers the next ping nor disconnects to
-/// follow another leader. So a ping response or a disconnect shows that the member has saved the configuration.
+/// Tracks a newly activated configuration until a quorum has saved it.
+///
+/// A member starts saving the configuration as soon as it learns of the activation. Until it has finished, the member
+/// neither answers the next ping nor disconnects to follow another leader. So a ping response or a disconnect tells the
+/// leader that the member has saved the configuration.
 #[derive(Debug)]
 pub(super) struct Unsaved {
     /// The first ping round after the activation.
@@ -44,17 +46,17 @@ impl Leader {
     /// The servers that would acknowledge a proposal now: this server and the live followers (`isQuorumSynced`).
     /// Observers do not count, even if they are about to become voters, because they do not acknowledge proposals yet.
     ///
-    /// A follower that may have lost acknowledged writes does not count either. A new leader must not rely on such a
-    /// follower to establish its epoch. If the new configuration needed this follower for a quorum, no leader could
-    /// start a term (seed 16936 of the simulator).
+    /// A follower that may have lost acknowledged writes does not count either, because a new leader cannot use it to
+    /// establish an epoch. If a new configuration needed that follower for a quorum, no leader could start a term (seed
+    /// 16936 of the simulator).
     pub fn synced(&self) -> impl Iterator<Item = ServerId> {
         let is_alive = |link: &&Link| self.tick <= link.alive_until_tick;
         let followers = self.links.values().filter(|link| link.is_following() && link.is_proven).filter(is_alive);
         followers.map(|link| link.server).chain([self.options.my_id])
     }
 
-    /// If the configuration has no version, sets its version to the first zxid of this epoch. With that version, the
-    /// configuration takes precedence over the initial configurations of joining servers (ZOOKEEPER-1783).
+    /// If the configuration has no version yet, sets its version to the first zxid of this epoch. The configuration
+    /// then takes precedence over the initial configurations that joining servers bring with them (ZOOKEEPER-1783).
     pub(super) fn name_first_configuration(&mut self) {
         if self.options.reconfig_enabled && self.options.newest().version == 0 {
             let mut established = Membership::clone(&self.options.membership);
@@ -65,9 +67,9 @@ impl Leader {
 
     /// Returns the configuration to send with NEWLEADER. The learner activates it at UPTODATE.
     ///
-    /// Before the term is established, this is the newest configuration, which becomes active when the term is
-    /// established. Afterwards, it is the active configuration, because a newer one proposed in this term may never
-    /// commit.
+    /// Until the term is established, the leader sends the newest configuration, because establishing the term
+    /// activates it. Afterwards, the leader sends the active configuration. Any newer one is then only a proposal of
+    /// this term, and may never commit.
     pub(super) fn configuration_for_new_leader(&self) -> &Membership {
         if self.phase == LeaderPhase::Established { &self.options.membership } else { self.options.newest() }
     }
@@ -102,19 +104,20 @@ impl Leader {
         }
     }
 
-    /// Sets whether this server is still saving a configuration. Normally a `sync` is answered once a quorum has
-    /// answered a round of pings. While this server is saving, the `sync` must wait until a quorum has logged a later
-    /// proposal.
+    /// Sets whether the leader is still saving a configuration, which affects when it answers a `sync`. Normally the
+    /// leader answers as soon as a quorum has responded to a round of pings. While it is saving, it instead waits until
+    /// a quorum has logged a later proposal.
     ///
-    /// The reason is that a learner may use a `sync` to ask whether a quorum has saved a reconfiguration. A ping round
-    /// always counts the leader as part of the quorum. So the round could report success although the leader has not
-    /// saved the configuration yet.
+    /// A learner may send a `sync` to ask whether a quorum has saved a new configuration. A round of pings cannot prove
+    /// that while the leader is still saving. The round always counts the leader toward the quorum, even if the leader
+    /// has not saved the configuration yet.
     pub const fn set_saving(&mut self, is_saving: bool) {
         self.acks_changed |= self.is_saving && !is_saving;
         self.is_saving = is_saving;
     }
 
-    /// Emits `Saved` once a quorum has answered a ping that was sent after the new configuration became active.
+    /// Emits `Saved` once a quorum has saved the new configuration. The leader learns this from a ping that it sends
+    /// after activating the configuration. A quorum must answer that ping or a later one.
     pub(super) fn may_be_saved(&mut self) {
         let confirmed = self.confirmed_round;
         if self.unsaved.take_if(|unsaved| unsaved.round <= confirmed).is_some() {
@@ -122,10 +125,11 @@ impl Leader {
         }
     }
 
-    /// Handles a learner that disconnects during a change of leader, and counts it as having saved the new
-    /// configuration. Learners save the configuration before they disconnect to follow the newly designated leader. A
-    /// learner that crashed may not have saved it. In the worst case, the new members then need a server of the
-    /// previous configuration in order to start.
+    /// During a handover to a new leader, counts a learner that disconnects as having saved the new configuration. This
+    /// is normally true, because a learner saves the configuration before it leaves for the new leader.
+    ///
+    /// However, the learner may have crashed before it could save. In the worst case, the new members then cannot start
+    /// without a server of the previous configuration.
     pub(super) fn learner_left(&mut self, id: LinkId) {
         let Some(link) = self.links.get(&id).filter(|link| link.has_joined()) else { return };
         let Some(unsaved) = self.unsaved.as_mut().filter(|_| self.retires_at_tick.is_some()) else { return };
@@ -137,16 +141,17 @@ impl Leader {
     }
 
     /// Chooses the leader for the newest configuration. This server stays leader if it is still a voter at the same
-    /// address. Otherwise the candidates are the voters that have acknowledged at least the zxid `through`. The
-    /// candidate with the highest acknowledged zxid is chosen. If there is no candidate, this server stays leader and
-    /// must move to its new address.
+    /// address.
+    ///
+    /// Otherwise, it picks the voter that has acknowledged the highest zxid. That zxid must be at least `through`. If
+    /// no voter qualifies, this server stays leader and must move to its new address.
     pub(super) fn designated_leader(&self, through: Zxid) -> ServerId {
         let (present, newest) = (&self.options.membership, self.options.newest());
         let my_id = self.options.my_id;
         let is_same_place = match (quorum_addresses(present, my_id), quorum_addresses(newest, my_id)) {
             (Some(before), Some(after)) => before == after,
-            // The current configuration has no address for this server. The learners have reached it anyway, so assume
-            // that its address is unchanged.
+            // The current configuration lists no address for this server, so there is nothing to compare. The learners
+            // were still able to connect to it, so assume that its address does not change.
             (None, Some(_)) => true,
             (_, None) => false,
         };
@@ -162,8 +167,8 @@ impl Leader {
         best.map_or(my_id, |link| link.server)
     }
 
-    /// After a handover to another leader, steps down once all learners have disconnected. A learner disconnects when
-    /// it has learned of the new leader.
+    /// Completes a handover to a new leader: this leader steps down once all its learners have disconnected. Each
+    /// learner disconnects when it learns of the new leader.
     pub(super) fn retire_if_alone(&mut self) {
         let is_alone = || self.links.values().all(|link| link.stage < Handshake::Serving);
         if self.retires_at_tick.is_some() && self.phase != LeaderPhase::Dead && is_alone() {

@@ -32,8 +32,8 @@ impl Leader {
         match self.links.get(&link) {
             Some(link) if self.options.decides_term(link.server, link.observer) => LearnerRank::Voter,
             Some(link) if link.stage > Handshake::Greeting && !self.is_limited(link) => LearnerRank::Observer,
-            // A stranger in this stage already has its snapshot. It would time out if it had to wait under the limits
-            // for strangers, so it gets the rank of an observer.
+            // A stranger in `Resuming` has installed its snapshot and needs only the records committed since then. Rank
+            // it as an observer, because the stricter limits for strangers would delay it until it times out.
             Some(link) if link.stage == Handshake::Resuming => LearnerRank::Observer,
             _ => LearnerRank::Stranger,
         }
@@ -49,8 +49,8 @@ impl Leader {
         self.links.contains_key(&link)
     }
 
-    /// Returns the link of `server`, and a flag: true if that server is following, false if it is still joining. If the
-    /// server is following but its link was not active within the last tick, returns `None`.
+    /// Returns the link of `server`, and whether that server is already following (true) or still joining (false). A
+    /// following server that has been silent for more than one tick counts as absent, so the result is `None`.
     pub fn present(&self, now: Instant, server: ServerId) -> Option<(LinkId, bool)> {
         let tick = 2 * self.half_tick;
         let (id, link) =
@@ -91,8 +91,8 @@ impl Leader {
         }
     }
 
-    /// The maximum number of bytes of proposals that may be queued on this link. All untrusted strangers together get
-    /// only as much as one member.
+    /// How many bytes of proposals may be queued on this link. Each member gets the full limit. Untrusted strangers
+    /// share a single limit of the same size, divided equally among them.
     pub(super) fn link_bytes_max(&self, link: &Link) -> u64 {
         if !self.is_limited(link) {
             return LINK_BYTES_MAX;

@@ -2,9 +2,11 @@
 //! `LearnerHandler.syncFollower`).
 //!
 //! The leader keeps its history, the recently committed records, in an in-memory ring. A DIFF is possible only if the
-//! learner's last zxid is a point in that history. The leader's own last zxid and the zxid of each record in the ring
-//! are such points. So is the zxid just before the ring's first record. The start of an epoch within the ring also
-//! qualifies, because no transaction can be missing there.
+//! ring holds every record that the learner lacks.
+//!
+//! That is the case if the learner's last zxid is the leader's last zxid, or the zxid of a record in the ring. The zxid
+//! just before the ring's first record also qualifies. So does the start of an epoch (counter 0) within the ring,
+//! although no record has that zxid.
 //!
 //! If the learner's log ends with records that the leader does not have, the leader sends TRUNC. Every other case needs
 //! a snapshot (ZOOKEEPER-4352, ZOOKEEPER-3526).
@@ -57,8 +59,8 @@ pub fn plan(history: &History, peer: Zxid, force_snapshot: bool) -> SyncPlan {
     } else if peer == history.base() || history.contains(peer) || is_epoch_start {
         SyncPlan::Diff { announce: max, from: peer }
     } else {
-        // The learner's last record is not in the leader's history. Find the leader's first record after that zxid.
-        // Send TRUNC if the two records have the same epoch, and SNAP otherwise.
+        // The learner's last zxid, `peer`, is not in the leader's history. Find the leader's first record after `peer`.
+        // Send TRUNC if that record has the same epoch as `peer`, and SNAP otherwise.
         let next = history.after(peer).next().map(|(zxid, _)| *zxid);
         match next {
             Some(next) if next.epoch() == peer.epoch() => SyncPlan::Trunc { to: history.before(peer) },
@@ -70,9 +72,12 @@ pub fn plan(history: &History, peer: Zxid, force_snapshot: bool) -> SyncPlan {
 impl Leader {
     /// Starts sending the history to a learner. [`Leader::catch_up`] sends the rest.
     ///
-    /// The learner receives, in this order: DIFF, TRUNC or SNAP with its body; committed records, each with its COMMIT;
-    /// NEWLEADER (ZOOKEEPER-3104); uncommitted proposals (followers only); live traffic. To preserve this order, the
-    /// caller must send the data of the `Send`, `SendSnapshot` and `SendLog` actions in the order of those actions.
+    /// The learner first receives DIFF, TRUNC or SNAP. A SNAP is followed by the snapshot. Next come the committed
+    /// records, each with its COMMIT, and then NEWLEADER (ZOOKEEPER-3104). After that, a follower also receives the
+    /// uncommitted proposals. Live traffic comes last.
+    ///
+    /// To preserve this order, the caller must not reorder the data of the `Send`, `SendSnapshot` and `SendLog`
+    /// actions.
     ///
     /// Apache's leader sends uncommitted proposals before NEWLEADER. This server sends them after NEWLEADER, for two
     /// reasons:
@@ -181,8 +186,8 @@ mod tests {
         assert_eq!(plan(&ring, zxid(6, 0), false), diff(zxid(6, 0), zxid(6, 0)));
         assert_eq!(plan(&ring, max, false), diff(max, max));
         assert_eq!(plan(&ring, zxid(4, 2), false), trunc(max));
-        // The leader's last record is (4,1), and its epoch starts at (6,0). A DIFF would be safe for a learner at
-        // (5,0), because no record lies in between. The leader sends a snapshot only because Apache does.
+        // A learner at (5,0) gets a snapshot, but only because Apache would send one. A DIFF would be safe too. The
+        // leader has no record between its last one, (4,1), and the start of its epoch, (6,0).
         assert_eq!(plan(&ring, zxid(5, 0), false), SyncPlan::Snap);
     }
 

@@ -216,9 +216,12 @@ fn a_follower_that_is_ahead_of_the_leader_is_refused() {
     assert_eq!(leader.phase(), LeaderPhase::CollectingAcks);
 }
 
-/// Regression test for simulator seed 1250. Server 4 has logged the reconfiguration that adds it, but the record is not
-/// committed. Server 4 has a longer history than the leader. It still cannot become the leader, because the others do
-/// not know that it is eligible. Only three of the four servers are up, so the leader needs server 4 for a quorum.
+/// Regression test for simulator seed 1250. The leader needs server 4 for a quorum, so it must truncate server 4's
+/// longer log.
+///
+/// An uncommitted reconfiguration adds server 4, and server 4 has logged it. Only three of the four servers are up, so
+/// no quorum of the new configuration exists without server 4. Despite its longer log, server 4 cannot lead, because
+/// the others do not know that it is eligible.
 #[test]
 fn a_leader_truncates_records_that_no_quorum_can_have_acknowledged() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=400000007";
@@ -245,10 +248,13 @@ fn a_leader_truncates_records_that_no_quorum_can_have_acknowledged() {
     }
 }
 
-/// Seed 6450 of the simulator: servers 4 to 6 are a quorum of the proposed configuration, and their logs are longer
-/// than the leader's. They may have committed their extra records without this leader. That is possible only if a
-/// quorum of the old configuration has acknowledged either the reconfiguration or a later leader. The leader must rule
-/// out both cases before it truncates the logs of servers 4 to 6.
+/// A leader must not truncate records that the members of a proposed configuration may have committed without it (seed
+/// 6450 of the simulator). Here, servers 4 to 6 are a quorum of the proposed configuration, and their logs are longer
+/// than the leader's.
+///
+/// Their extra records can be committed in only two cases. Either a quorum of the old configuration has acknowledged
+/// the reconfiguration, or such a quorum has acknowledged a later leader. The leader may truncate these records only
+/// after it has ruled out both cases.
 #[test]
 fn a_leader_overrules_new_members_only_if_the_old_quorum_lacks_the_proposal() {
     let text = "server.1=a:1:2\nserver.4=d:1:2\nserver.5=e:1:2\nserver.6=f:1:2\nversion=";
@@ -271,9 +277,11 @@ fn a_leader_overrules_new_members_only_if_the_old_quorum_lacks_the_proposal() {
     }
 }
 
-/// Server 3 has records that the leader (server 1) and server 2 lack. With four voters, every quorum includes server 1
-/// or 2, so these records seem uncommitted and safe to truncate. But servers 1 and 2 are not a quorum. They may both
-/// have missed a newer configuration, which has different quorums. So the leader must keep waiting.
+/// Two of four voters are not enough to truncate a third voter's log, so the leader must keep waiting.
+///
+/// Server 3 has records that server 1 (the leader) and server 2 lack. These records seem uncommitted, because every
+/// quorum of the four voters includes server 1 or 2. But servers 1 and 2 are not a quorum, so both may have missed a
+/// reconfiguration. A quorum of that newer configuration could have committed the records without them.
 #[test]
 fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=400000007";
@@ -291,8 +299,9 @@ fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
     assert_eq!(leader.phase(), LeaderPhase::CollectingAcks);
 }
 
-/// A leader can lack the history id that the other members have. This happens if those members received the id, and an
-/// Apache server then led the ensemble for a while.
+/// A leader can lack the history id that the other members have, because Apache servers do not pass the id on. For
+/// example, the other members receive the id, and an Apache server then leads for a while. A member that joins during
+/// that time never learns the id, but may become the next leader.
 #[test]
 fn a_leader_without_a_history_id_adopts_that_of_a_member() {
     for (is_named, last, taken) in [(false, zxid(4, 7), 8), (true, zxid(4, 7), 9), (false, zxid(0, 7), 9)] {
@@ -415,7 +424,8 @@ fn a_proposal_is_committed_when_a_quorum_has_it_and_all_before_it() {
         actions(&mut leader),
         [sent(A, packet(PacketType::COMMIT, first)), LeaderAction::Commit { through: first }]
     );
-    // The leader ignores the ACK of UPTODATE (`START`), and ACKs for zxids that are committed or were never proposed.
+    // The leader ignores an ACK for a zxid that is already committed or was never proposed. It also ignores the ACK
+    // that answers UPTODATE, which carries the zxid `START`.
     for zxid in [START, first, zxid(5, 3), zxid(9, 1), zxid(4, 7)] {
         assert_eq!(feed(&mut leader, A, ack(zxid)), [], "{zxid}");
     }
@@ -529,9 +539,9 @@ fn every_wait_for_a_quorum_is_bounded() {
     assert!(is_closed(&actions(&mut leader), B, "Greeting"));
 }
 
-/// If no voter connects, the votes that elected the leader may be stale. So the leader steps down after
-/// `epoch_patience_ms`, whereas Apache's leader waits for initLimit. The replica increases `epoch_patience_ms` with
-/// each further attempt to lead.
+/// A new leader steps down after `epoch_patience_ms` if no voter connects, because the votes that elected it may be
+/// stale. Apache's leader waits for the whole initLimit instead. The replica doubles `epoch_patience_ms` after each
+/// failed attempt to lead.
 #[test]
 fn a_leader_steps_down_early_if_no_voter_connects() {
     let impatient = |epoch_patience_ms| {
@@ -616,8 +626,8 @@ fn a_leader_steps_down_for_a_member_that_has_promised_a_later_epoch() {
         let save = LeaderAction::SaveEpochs { accepted: Some(Epoch(8)), current: None };
         assert_eq!(feed(&mut next, A, follower_info(2, 5)), [save]);
     }
-    // Server 3 has promised a newer epoch to another leader. This leader keeps leading while server 3 is disconnected.
-    // It steps down when server 3 reconnects after `initLimit`.
+    // Server 3 reports that it has promised a newer epoch to another leader, and then disconnects. `initLimit` passes,
+    // but this leader does not step down while server 3 is away. It steps down only when server 3 reconnects.
     let mut leader = established();
     leader.link_opened(NOW, B);
     feed(&mut leader, B, follower_info(3, 7));
@@ -773,8 +783,9 @@ fn a_sync_is_answered_before_a_later_write_is_committed_and_never_before_an_earl
     leader.propose(NOW, later, Bytes::new(), true);
     leader.durable(later);
     actions(&mut leader);
-    // To answer the sync, this server needs proof that it still leads. No learner has answered a ping, but a quorum's
-    // ACK of a later proposal is also such proof.
+    // The leader may answer the sync only after a quorum has confirmed that it still leads. No learner has answered a
+    // ping here. Instead, the learner on link `A` acknowledges a proposal made after the sync request. That ACK also
+    // counts as confirmation.
     let caused = feed(&mut leader, A, ack(later));
     let to_a = |kind, zxid| sent(A, packet(kind, zxid));
     assert_eq!(
@@ -983,8 +994,8 @@ fn a_steady_stream_of_old_packets_does_not_renew_the_lease() {
     }
 }
 
-/// If a quorum has just confirmed the leader, the leader answers a learner's lease request at once. The learner's
-/// clients are waiting for that answer.
+/// The leader answers a learner's lease request at once if its own lease is recent. Otherwise it first renews its own
+/// lease with a ping. Any further delay would block the learner's clients, which wait for the answer.
 #[test]
 fn a_learners_lease_request_waits_only_for_the_leaders_lease() {
     let question = || {
@@ -1015,9 +1026,9 @@ fn a_learners_lease_request_waits_only_for_the_leaders_lease() {
     assert_eq!(actions(&mut leader), [answer.clone(), answer]);
 }
 
-/// When a session moves to another server, the leader at once sends a notice, in a ping, to the session's former
-/// learner. If that learner keeps reporting the session, the next ping repeats the notice. If the client returns to
-/// that learner before the next ping, the notice is not repeated.
+/// When a session moves away from a learner, the leader notifies that learner at once, in a ping. If the learner still
+/// reports activity for the session, the next ping repeats the notice. The notice is not repeated if the client returns
+/// to that learner before the next ping.
 #[test]
 fn a_learner_is_notified_of_sessions_that_moved_away() {
     let mut leader = established();
@@ -1076,9 +1087,9 @@ fn the_session_key_is_used_once_every_member_has_connected_and_supports_it() {
     assert_eq!(leader.plan_key(later, KeyUse::Unable, true), Some(KeyPlan::Withdraw), "the leader has keys off");
 }
 
-/// When the leader withdraws the key for session passwords, client connections are closed. So an untrusted stranger
-/// must not be able to trigger a withdrawal. If it could, any peer that reaches the quorum port could disconnect all
-/// clients with one packet.
+/// An untrusted stranger must not be able to make the leader withdraw (stop using) the key for session passwords.
+/// Withdrawing the key closes the client connections. So without this rule, any peer that reaches the quorum port could
+/// disconnect all clients with one packet.
 #[test]
 fn only_trusted_non_members_make_the_leader_withdraw_the_session_key() {
     for (strangers, plan) in [(Strangers::Joining, None), (Strangers::Accepted, Some(KeyPlan::Withdraw))] {

@@ -91,10 +91,11 @@ impl Learner {
         )))
     }
 
-    /// Whether a restore from a snapshot file is incomplete. That is the case if the operator has restored this server
-    /// or its leader, but has not restored both from the same file. This server must then not follow the leader. If
-    /// this server was restored, following the leader would undo the restore. If the leader was restored, following it
-    /// would overwrite this server's data without the operator's consent.
+    /// Whether this server must not follow the leader, because the operator has not finished a restore. A restore is
+    /// finished only when both servers have been restored from the same snapshot file.
+    ///
+    /// If only this server was restored, following the leader would undo the restore. If only the leader was restored,
+    /// following it would overwrite this server's data without the operator's consent.
     pub fn awaits_restore(&self) -> bool {
         let (own, leaders) = (self.options.history, self.leaders_history);
         own != leaders && self.options.is_newly_restored || leaders.is_restored() && own.contradicts(leaders)
@@ -110,12 +111,13 @@ impl Learner {
     ///
     /// Normally it is enough to compare the history ids, but there are two special cases.
     ///
-    /// First, records of epoch 0 come from a standalone server. Two standalone servers use the same zxids for different
-    /// records, so such data is foreign unless both ids are known and equal.
+    /// First, records of epoch 0 were written by a standalone server, and two standalone servers use the same zxids for
+    /// different records. So such data counts as part of the leader's history only if both history ids are known and
+    /// equal. Otherwise the data is *foreign*: it belongs to another history.
     ///
-    /// Second, data from Apache or from earlier releases has no id. If the leader's history began with an empty tree or
-    /// with a restore, it has had an id from its start. Data without an id cannot belong to that history, so it is
-    /// foreign. The leader's id shows how its history began.
+    /// Second, data from Apache or from earlier releases has no id. Such data is foreign if the leader's history began
+    /// with an empty tree or with a restore. A history of that kind has had an id from its start, so data without an id
+    /// cannot belong to it. The leader's id shows how the leader's history began.
     pub fn is_of_another_history(&self) -> bool {
         let is_alone = self.current == Epoch(0) && self.last_logged > Zxid::ZERO;
         let (own, leaders) = (self.told_history(), self.leaders_history);
@@ -125,7 +127,7 @@ impl Learner {
             || is_alone && (own != leaders || own == HistoryId::UNKNOWN)
     }
 
-    /// Whether this server has data and the leader's history is younger. "Younger" means that the leader's history
+    /// Whether this server has data that predates the leader's history. That is the case if the leader's history
     /// started from an empty tree after this server's history had begun.
     pub fn has_younger_leader(&self) -> bool {
         self.last_logged > Zxid::ZERO && self.leaders_history.is_younger_than(self.options.history)

@@ -1,9 +1,12 @@
-//! The learner's lease, which limits how long it may answer reads. After a session has ended, a learner may keep
-//! answering that session's reads for at most two ticks.
+//! A learner may answer reads only while it holds a lease, which the leader renews. This limits how stale a read can
+//! be. For example, if the leader ends a session, the learner stops answering that session's reads within two ticks.
 //!
-//! A packet from the leader does not show that this server is up to date. The packet may have waited in a backlog, or
-//! in the socket while this process was suspended. So the learner sends the leader a lease request every half tick. The
-//! answer arrives after all of the leader's earlier commits, and the lease starts at the time the request was sent.
+//! To renew its lease, the learner sends the leader a lease request every half tick. The answer arrives after all
+//! commits that the leader sent before it. The learner is then at least as up to date as the leader was when the
+//! request was sent. So the lease counts from the time of sending.
+//!
+//! An ordinary packet from the leader cannot renew the lease, because it may be old. It may have waited in a backlog,
+//! or in the socket while this process was suspended.
 //!
 //! The request is a REVALIDATE of session 0, which never exists. Apache's leaders answer it too. SYNC is not used,
 //! because its answer might have to wait for the leader's disk.
@@ -40,8 +43,9 @@ impl Learner {
         self.lease.start.map_or(Instant(0), |start| start + self.options.lease())
     }
 
-    /// Sends a lease request to the leader if one is due, as [`Learner::tick`] does. Call it when clients should not
-    /// wait for the next tick: when the learner starts to serve, and after this process was suspended.
+    /// Sends a lease request to the leader if one is due. Call this when the learner starts to serve, and when the
+    /// process resumes after a suspension. Otherwise clients may have to wait until the next call to [`Learner::tick`]
+    /// sends the request.
     pub fn renew_lease(&mut self, now: Instant) {
         if self.asks_at().is_some_and(|due| due <= now) {
             self.lease.questions.push_back(now);

@@ -8,10 +8,11 @@
 //! - The learner acknowledges NEWLEADER before it acknowledges any proposal.
 //! - Packets are queued while a synchronization step waits for the disk.
 //!
-//! Installing a large snapshot may take minutes. If the leader accepts keep-alive pings
-//! ([`crate::wire::quorum::LeaderInfo::takes_signs`]), the learner meanwhile sends PING twice per tick, and the leader
-//! sends nothing until the snapshot is installed. An Apache leader does not accept them, and closes the link after
-//! `initLimit`.
+//! Installing a large snapshot may take minutes. To keep the link open during that time, the learner sends PING twice
+//! per tick. It does so only if the leader accepts such keep-alive pings
+//! ([`crate::wire::quorum::LeaderInfo::takes_signs`]). That leader then sends nothing until the snapshot is installed.
+//!
+//! An Apache leader does not accept keep-alive pings, and closes the link after `initLimit`.
 //!
 //! A record goes first to the log ([`LearnerAction::Append`]) and is applied when it is committed
 //! ([`LearnerAction::Commit`]). The caller keeps the record's bytes between these two actions.
@@ -39,8 +40,9 @@ use crate::wire::session_key::KeyUse;
 /// long before that.
 pub const WAITING_BYTES_MAX: usize = 256 << 20;
 
-/// While a snapshot is being installed, incoming packets are queued. Above this many queued bytes, the learner slows
-/// down its reading. That is harmless, because the leader can read the remaining records from its log later.
+/// The learner queues incoming packets while it installs a snapshot. If the queue exceeds this many bytes, the learner
+/// reads more slowly from the leader. That is harmless, because the leader need not keep the unsent records in memory.
+/// It can read them from its log later.
 const INSTALLING_BYTES_MAX: usize = 8 << 20;
 
 /// An action for the learner's caller. Actions must be performed in order.
@@ -61,8 +63,8 @@ pub enum LearnerAction {
     /// Apply all unapplied records up to this zxid, in order. In normal operation, the action covers one record. At the
     /// start of synchronization, it covers all logged records that the tree does not contain yet.
     Commit(Zxid),
-    /// Durably truncate the log after `to`, and drop the appended records that still wait for a `Commit`. If the tree
-    /// is ahead of `to`, rebuild it from disk. Answer with [`Learner::truncated`].
+    /// Durably remove all log records after `to`. Also drop the appended records that are still waiting for a `Commit`.
+    /// If the tree has applied a transaction after `to`, rebuild the tree from disk. Then call [`Learner::truncated`].
     Truncate {
         /// The zxid of the last record to keep.
         to: Zxid,
@@ -83,11 +85,14 @@ pub enum LearnerAction {
         /// The zxid in the SNAP packet.
         zxid: Zxid,
     },
-    /// The leader has proposed this configuration (in the format of `Membership::to_text`). It becomes the last seen
-    /// configuration. From now on, a quorum is needed in both the proposed and the active configuration.
+    /// The leader has proposed a new configuration, given in the format of `Membership::to_text`. The caller must
+    /// record it as the "last seen" configuration, which is not active yet. From now on, a quorum is needed in both the
+    /// proposed and the active configuration.
     ///
-    /// This action precedes the `Append` of the reconfiguration's record. The caller must make the configuration
-    /// durable before or together with that record. If the configuration came with NEWLEADER (`is_awaited`), call
+    /// This action comes before the `Append` of the reconfiguration's record. The configuration must become durable
+    /// before that record does, or at the same time.
+    ///
+    /// If the configuration came with NEWLEADER instead (`is_awaited`), the caller must call
     /// [`Learner::configuration_saved`] once the configuration is durable.
     ConfigurationSeen {
         /// The proposed configuration, as text.
@@ -95,9 +100,9 @@ pub enum LearnerAction {
         /// Whether the learner waits until the configuration is durable.
         is_awaited: bool,
     },
-    /// The given configuration is now active. The learner emits this action in two cases. For a reconfiguration, the
-    /// action follows the `Commit` of its record. For the configuration that the leader sent during synchronization,
-    /// the action precedes `Serving`.
+    /// The given configuration is now active. If it came from a reconfiguration, the learner emits this action after
+    /// the `Commit` of that transaction. If the leader sent it during synchronization, the learner emits this action
+    /// before `Serving`.
     ConfigurationActivated {
         /// The configuration.
         text: Bytes,
@@ -124,8 +129,8 @@ pub enum LearnerAction {
         /// The session id.
         session: SessionId,
     },
-    /// Reported instead of [`LearnerAction::Revalidated`] if the session stays alive but this server is not allowed to
-    /// own it. The caller must close the client's connection.
+    /// The session is alive, but the leader does not allow it to move to this server. The caller must close the
+    /// client's connection. This action is reported instead of [`LearnerAction::Revalidated`].
     Withheld {
         /// The session id.
         session: SessionId,
@@ -197,8 +202,8 @@ pub struct Learner {
     leaders_key: KeyUse,
     /// When the last packet arrived or the last disk operation completed.
     heard: Instant,
-    /// `gives_signs` is true if the leader accepts keep-alive pings while this learner waits for its disk. `sign_given`
-    /// is the time of the last such ping.
+    /// While this learner waits for its disk, it sends keep-alive pings to the leader. It does so only if the leader
+    /// accepts such pings (`gives_signs`). `sign_given` is the time of the last ping.
     gives_signs: bool,
     sign_given: Instant,
     /// The zxid at which synchronization began. This server already has all records up to it.
@@ -365,8 +370,9 @@ impl Learner {
         }
     }
 
-    /// The deadline for the next call to [`Learner::tick`]. While the learner waits for its own disk, it does not check
-    /// the leader for a timeout. The timer then only schedules keep-alive pings.
+    /// The deadline for the next call to [`Learner::tick`]. Normally, that call checks whether the leader has timed
+    /// out. The learner skips this check while it waits for its own disk. During that wait, the deadline only schedules
+    /// keep-alive pings.
     pub fn timer(&self) -> Option<Instant> {
         match self.phase {
             LearnerPhase::Dead | LearnerPhase::SavingAccepted => None,
@@ -423,8 +429,8 @@ impl Learner {
         }
     }
 
-    /// Lets the leader count this server towards quorums. Call it after durably recording that this server's history
-    /// contains every write that the server ever acknowledged.
+    /// Lets the leader count this server towards quorums. Call it only when this server is known to hold every write
+    /// that it ever acknowledged. That knowledge must already be saved on disk.
     pub fn history_is_proven(&mut self) {
         if std::mem::take(&mut self.owes_proof) {
             self.send(QuorumPacket::new(PacketType::ACK, Zxid::new(self.epoch, 0)));

@@ -32,10 +32,9 @@ impl Learner {
         }
     }
 
-    /// Activates a committed record's configuration if the leader sent COMMITANDACTIVATE or INFORMANDACTIVATE for the
-    /// record. If a reconfiguration gets only a plain COMMIT, it is an old one that the leader replays during
-    /// synchronization. An old reconfiguration needs no activation, because NEWLEADER carries the current
-    /// configuration.
+    /// Activates the configuration of a committed reconfiguration, if the leader asked for that with COMMITANDACTIVATE
+    /// or INFORMANDACTIVATE. During synchronization, the leader replays old reconfigurations with a plain COMMIT
+    /// instead. Those need no activation, because NEWLEADER carries the current configuration.
     pub(super) fn activate_committed(&mut self, zxid: Zxid) {
         let text = self.proposed_configurations.pop_front_if(|(proposed, _)| *proposed <= zxid);
         while self.activations.pop_front_if(|(activated, _)| *activated < zxid).is_some() {}

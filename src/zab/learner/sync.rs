@@ -1,13 +1,13 @@
 //! Synchronization from ACKEPOCH to UPTODATE, in the same order as `Learner.syncWithLeader` of Apache 3.9.5.
 //!
-//! Before NEWLEADER, committed records are logged as they arrive (Apache buffers them first). At NEWLEADER the learner
-//! waits until the log is durable, saves currentEpoch, and then sends the ACK. Uncommitted proposals wait for their
-//! commit or for UPTODATE.
+//! Before NEWLEADER, the learner logs committed records as they arrive, whereas Apache buffers them first. At NEWLEADER
+//! the learner waits until the log is durable, saves currentEpoch, and then sends the ACK. It holds back an uncommitted
+//! proposal until that proposal's commit or UPTODATE arrives.
 //!
-//! Clients keep writing while a snapshot is transferred and installed. All of those writes can reach the learner
-//! between NEWLEADER and UPTODATE. The learner logs each write as soon as it is committed, and delays only the ACKs.
-//! Buffering the writes until UPTODATE would take unbounded memory, so a server that needs a snapshot could never
-//! rejoin under load.
+//! Between NEWLEADER and UPTODATE, the learner logs each write as soon as it is committed, and delays only the ACKs. It
+//! must not buffer these writes, because there is no limit on their number. Clients keep writing while a snapshot is
+//! transferred and installed, and all of those writes can arrive in this phase. With buffering, a server that needs a
+//! snapshot could run out of memory whenever it tries to rejoin under load.
 
 use bytes::Bytes;
 
@@ -47,9 +47,9 @@ impl Learner {
                 );
                 Err(Refusal::gap(why))
             }
-            // The leader may have lost its data, so reject this TRUNC and request a snapshot, which is safer. The
-            // learner can compare a snapshot with its own data to see what would be lost. The learner also keeps its
-            // old files when it installs a snapshot.
+            // The leader may have lost its data, so reject this TRUNC and request a snapshot. A snapshot is safer than
+            // a truncation for two reasons. The learner can first compare it with its own data, to see what would be
+            // lost. The learner also keeps its old files when it installs a snapshot.
             PacketType::TRUNC if self.is_suspect_rollback(zxid) => {
                 Err(Refusal::gap(format!("received TRUNC to {zxid} from a leader that may have lost its data")))
             }
@@ -81,11 +81,11 @@ impl Learner {
     }
 
     /// Call this once the truncation of the log is durable. `last` is the zxid of the log's last record. If the log is
-    /// empty, `last` is the zxid after which the log starts.
+    /// empty, pass the zxid that precedes the start of the log.
     ///
-    /// If the log does not end at the requested zxid, the learner gives up and asks for a snapshot when it reconnects
-    /// (ZOOKEEPER-1154, ZOOKEEPER-3701). There is one exception: the log may end earlier if the requested zxid is the
-    /// start of an epoch, because no record has such a zxid.
+    /// The log must now end at the zxid that the leader named in TRUNC. Otherwise the learner disconnects, and asks for
+    /// a snapshot when it reconnects (ZOOKEEPER-1154, ZOOKEEPER-3701). The exception is a TRUNC to the start of an
+    /// epoch (counter 0). No record has such a zxid, so the log may end earlier.
     pub fn truncated(&mut self, now: Instant, last: Zxid) {
         if self.phase != LearnerPhase::Truncating {
             return;
@@ -160,9 +160,9 @@ impl Learner {
             _ => Ok(()),
         }
     }
-    /// Rejects a configuration whose version is implausibly high. A configuration's version is a zxid, and a new
-    /// configuration must not have a lower version than the old one. So no later leader could replace a configuration
-    /// with such a high version.
+    /// Rejects a configuration whose version is implausibly high, because no later leader could replace it. A
+    /// configuration's version is a zxid, and a reconfiguration must never lower the version. If the version were far
+    /// ahead of the leader's epoch, the zxids of later reconfigurations would be too low.
     ///
     /// A version is still accepted if its epoch exceeds the leader's epoch only slightly. Such a version occurs if the
     /// leader's data was restored to an earlier state, but its configuration files were not.
@@ -177,15 +177,19 @@ impl Learner {
         )))
     }
 
-    /// Whether NEWLEADER's configuration was proposed in this term and is still uncommitted. An Apache leader sends
-    /// such a configuration to joining learners. The learner must activate it only at COMMITANDACTIVATE, not at
-    /// UPTODATE. Otherwise the learner would vote under the new configuration before a quorum of the old configuration
-    /// has accepted it (seed 1319 of the simulator).
+    /// Whether the configuration in NEWLEADER was proposed in this term and is still uncommitted. An Apache leader can
+    /// send such a configuration to a joining learner.
     ///
-    /// The result is false for a configuration whose version is from any other epoch, because the leader activates such
-    /// a configuration when its term starts. Usually that epoch is an earlier one, in which a previous leader proposed
-    /// the configuration. The epoch can also be a later one, if the data was wiped but the configuration files were
-    /// kept. After a wipe, an Apache leader restarts at epoch 1, regardless of its configuration's version.
+    /// The learner must not activate this configuration at UPTODATE, but must wait for COMMITANDACTIVATE. Only then has
+    /// a quorum of the old configuration accepted the new one. Activating it earlier would let the learner vote under
+    /// the new configuration too soon (seed 1319 of the simulator).
+    ///
+    /// Returns false if the configuration's version belongs to another epoch. The leader activates such a configuration
+    /// when its term starts.
+    ///
+    /// Usually the version is from an earlier epoch, because a previous leader proposed the configuration. It can be
+    /// from a later epoch if an operator wiped the data but kept the configuration files. An Apache leader then
+    /// restarts at epoch 1, while its configuration keeps the old, higher version.
     fn is_only_proposed(&self, text: &[u8]) -> bool {
         version_of(text)
             .map(Zxid)
@@ -256,8 +260,8 @@ impl Learner {
     fn log_committed(&mut self) {
         let is_behind_new_leader = self.phase == LearnerPhase::AwaitUpToDate;
         while let Some((_, record)) = self.unlogged.front().filter(|_| self.committed_count > 0) {
-            // A reconfiguration must wait until UPTODATE arrives. UPTODATE activates the configuration that came with
-            // NEWLEADER. That configuration is older, so it must be activated first.
+            // Hold back a reconfiguration until UPTODATE arrives, so that configurations are activated in order.
+            // NEWLEADER carried an older configuration, and that one becomes active only with UPTODATE.
             if is_behind_new_leader && configuration_of(record).is_some() {
                 return;
             }
@@ -277,8 +281,8 @@ impl Learner {
         }
     }
 
-    /// Continues the synchronization if the history is durable by now. The learner must first make its history durable,
-    /// then save currentEpoch, and only then acknowledge NEWLEADER.
+    /// Continues the synchronization if the history is now durable, and otherwise does nothing. The order matters: the
+    /// learner first makes its history durable, then saves currentEpoch, and only then acknowledges NEWLEADER.
     pub(super) fn history_may_be_durable(&mut self, now: Instant) {
         if self.durable < self.appended || self.awaits_configuration {
             return;

@@ -258,8 +258,9 @@ fn zk4394_uncommitted_proposals_wait_and_commits_between_new_leader_and_up_to_da
     assert_eq!(actions(&mut learner), [ack(zxid(5, 1)), ack(zxid(5, 2)), ack(zxid(5, 3))]);
 }
 
-/// All writes made during a snapshot's transfer and installation can arrive between NEWLEADER and UPTODATE. There is no
-/// limit on their total size, so the learner must log them instead of keeping them in memory.
+/// The learner must log the commits that arrive between NEWLEADER and UPTODATE, instead of keeping them in memory.
+/// Clients keep writing while the learner receives and installs a snapshot. All those writes can arrive before
+/// UPTODATE, and their total size has no limit.
 #[test]
 fn commits_before_up_to_date_are_logged_at_once_and_acknowledged_after_it() {
     let mut learner = in_diff(false);
@@ -411,7 +412,8 @@ fn zk1154_zk3701_a_truncation_that_ends_at_the_wrong_zxid_forces_a_snapshot() {
         let caused = actions(&mut learner);
         assert!(matches!(caused[..], [LearnerAction::Abandon { want_snapshot: true, .. }]), "{last}: {caused:?}");
     }
-    // A zxid with counter 0 has no log record, so a log truncated to it ends at an earlier zxid.
+    // TRUNC names the zxid (4, 0), but a zxid with counter 0 has no log record. The truncated log therefore ends
+    // earlier, here at (3, 9), and the learner must accept that.
     let mut learner = registered(false);
     feed(&mut learner, [packet(PacketType::TRUNC, zxid(4, 0))]);
     learner.truncated(NOW, zxid(3, 9));
@@ -465,8 +467,8 @@ fn progress_pings_are_sent_during_installation_if_the_leader_supports_them() {
             assert_eq!(signs.len(), usize::from(accepts));
             assert!(signs.iter().all(|action| *action == sign(INSTALLING)), "{signs:?}");
         }
-        // The learner applies back-pressure at this lower limit only if the leader is not an Apache server.
-        // Back-pressure would force an Apache leader to keep the unsent records in memory.
+        // While it installs a snapshot, the learner applies back-pressure early, at `INSTALLING_BYTES_MAX`. It does not
+        // do so with an Apache leader, which would have to keep the unsent records in memory.
         let data = long_record(zxid(4, 21), INSTALLING_BYTES_MAX);
         learner.packet(NOW, QuorumPacket::with_data(PacketType::PROPOSAL, zxid(4, 21), data));
         assert_eq!(learner.is_full(), accepts);
@@ -627,8 +629,8 @@ fn packets_in_the_wrong_phase_are_refused() {
     assert!(is_abandoned(&feed(&mut learner, [up_to_date()]), "unexpected packet UPTODATE"));
     let mut learner = registered(false);
     assert!(is_abandoned(&feed(&mut learner, [proposal(zxid(4, 8))]), "instead of DIFF, TRUNC or SNAP"));
-    // While the learner waits for its disk, it queues incoming packets. But it rejects SNAP, because the snapshot bytes
-    // that follow SNAP are not packets.
+    // The learner rejects SNAP at once, even while it waits for its disk. It queues other packets during that wait. But
+    // SNAP is followed by raw snapshot bytes, which cannot be queued as packets.
     let mut learner = in_diff(false);
     feed(&mut learner, [proposal(zxid(4, 8)), commit(zxid(4, 8)), new_leader()]);
     assert!(is_abandoned(&feed(&mut learner, [packet(PacketType::SNAP, START)]), "unexpected packet SNAP"));
@@ -653,7 +655,8 @@ fn queued_packets_and_proposals_are_bounded() {
     }
 }
 
-/// The log must be readable at the next start. A server that has logged an invalid record could not start again.
+/// A learner must reject an invalid record before logging it. Otherwise recovery could not read the log, and the server
+/// could not start again.
 #[test]
 fn a_record_that_cannot_be_read_is_not_logged() {
     let unreadable = |zxid: Zxid| {
@@ -676,8 +679,9 @@ fn a_record_that_cannot_be_read_is_not_logged() {
     }
 }
 
-/// A server can never go back to an epoch below the one that it accepted. If it accepted the highest possible epoch, it
-/// could never follow or lead again.
+/// A learner must refuse an epoch above `EPOCH_MAX`, because accepting it would lock the learner out for good. A server
+/// never returns to an epoch below the one that it has accepted. No leader may use an epoch above `EPOCH_MAX`, so the
+/// learner could never follow or lead again.
 #[test]
 fn an_epoch_above_the_maximum_is_refused() {
     for (epoch, is_good) in [(crate::zab::EPOCH_MAX, true), (Epoch(crate::zab::EPOCH_MAX.0 + 1), false)] {
@@ -692,8 +696,9 @@ fn an_epoch_above_the_maximum_is_refused() {
     }
 }
 
-/// A learner accepts a large epoch increase only if a quorum reports that epoch. Without this limit, any peer at the
-/// leader's address could announce a huge epoch and so use up the epoch numbers of all members.
+/// A learner refuses a leader whose epoch is far above its own, unless a quorum reports that epoch too. Otherwise, any
+/// peer at the leader's address could announce a huge epoch. Epochs never decrease, so the ensemble would then run out
+/// of epoch numbers.
 #[test]
 fn a_large_epoch_increase_is_refused_unless_a_quorum_reports_it() {
     let follows = |accepted: u32, reported_epoch: u32, epoch: u32| {

@@ -150,8 +150,8 @@ pub(in crate::zab) struct Cluster {
     next_link: u32,
     next_number: i64,
     pub(super) canonical: Vec<Txn>,
-    /// One entry for each checked commit: the leader's epoch, and the number of records of `canonical` that this leader
-    /// had committed by then.
+    /// One entry for each commit that the test has checked. It holds the leader's epoch and the number of records that
+    /// this leader had committed by then. These records are a prefix of `canonical`.
     pub(super) growth: Vec<(Epoch, usize)>,
     pub(in crate::zab) marks: Marks,
 }
@@ -204,7 +204,8 @@ impl Cluster {
         } else {
             Arc::clone(&self.membership)
         };
-        // Give all servers the same history id. Otherwise learners would distrust many TRUNCs and request a snapshot.
+        // Give all servers the same history id. Without an id, learners would often distrust a TRUNC and request a
+        // snapshot instead.
         let options = Options { history: HistoryId::of_existing_data(0), ..Options::new(id, membership) };
         Options {
             tick_ms: TICK_MS,
@@ -343,8 +344,8 @@ impl Cluster {
         let now = self.now;
         let is_end = matches!(message, Message::Closed);
         if is_end && let Some(wire) = self.wires.get_mut(&id) {
-            // The receiver closes its end too. The messages that it has sent and that are still in flight are lost,
-            // except for the close notification.
+            // The receiver learns that the link is closed, and closes its own end. Drop the messages that are still in
+            // flight in the opposite direction. Keep only `Closed`, so that the other side still learns of the close.
             let back = if to_leader { &mut wire.to_learner } else { &mut wire.to_leader };
             back.retain(|message| matches!(message, Message::Closed));
         }
@@ -501,8 +502,8 @@ impl Cluster {
             learner.request(SessionId(7), 1, OpCode::CREATE, Bytes::from_static(b"/a"), Vec::new());
             return self.carry_out(id);
         }
-        // An old leader may not know yet that it was replaced. Send most writes to the newest leader, so that some runs
-        // leave the old leader idle.
+        // Several servers may act as leader, because an old leader may not know yet that it was replaced. Send most
+        // writes to the newest leader. In some runs, the old leader then gets no writes at all.
         let newest = self.ids().into_iter().filter(|id| is_ready(&self.nodes[id])).max_by_key(|id| self.summary(*id));
         let chosen = if self.random.chance(80) { newest } else { self.pick(is_ready) };
         if let Some(id) = chosen {
@@ -608,8 +609,8 @@ impl Cluster {
             [leader] => {
                 let Role::Leading(machine, _) = &self.nodes[&leader].role else { unreachable!() };
                 let epoch = machine.epoch();
-                // As in Apache, a server cannot follow this leader if it has accepted a later epoch than the leader's.
-                // Such a server needs a new leader.
+                // A server that has accepted a later epoch than the leader's cannot follow that leader, as in Apache.
+                // End the leader's term in that case, so that the server can join the next leader.
                 let stuck = machine.phase() == LeaderPhase::Established
                     && looking.iter().any(|id| self.nodes[id].disk.accepted > epoch);
                 if stuck {

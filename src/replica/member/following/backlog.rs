@@ -14,14 +14,15 @@ use crate::zab::WAITING_BYTES_MAX;
 /// larger than that history, so that a learner with a slow disk can still join.
 const HELD_BYTES_MAX: u64 = 128 << 20;
 
-/// The backlog limit while the learner is catching up. It is higher than `HELD_BYTES_MAX`, because all records received
-/// during a long disk operation, such as installing a snapshot, enter the backlog at once. The learner switches to
-/// `HELD_BYTES_MAX` once it serves clients and has emptied its backlog for the first time.
+/// The backlog limit while the learner is catching up. It is higher than `HELD_BYTES_MAX`, because records pile up
+/// during a long disk operation, such as installing a snapshot. Those records then enter the backlog all at once.
+///
+/// The learner switches to `HELD_BYTES_MAX` as soon as it serves clients and its backlog is empty.
 const HELD_AT_FIRST_BYTES_MAX: u64 = HELD_BYTES_MAX + WAITING_BYTES_MAX as u64;
 
-/// While a learner is still catching up, it slows its reads from the leader if its backlog exceeds this many bytes. The
-/// writes that were made during a snapshot transfer arrive right after the snapshot, possibly faster than the disk can
-/// log them.
+/// A learner that is catching up reads more slowly from the leader once its backlog exceeds this many bytes. Clients
+/// keep writing while the leader sends a snapshot. Those writes all reach the learner right after the snapshot,
+/// possibly faster than its disk can log them.
 pub(crate) const HELD_SLOW_BYTES: u64 = HELD_BYTES_MAX / 4;
 
 /// Collects records into batches, and holds the batches until the log has space.
@@ -49,19 +50,19 @@ impl Backlog {
 
     fn hold_open(&mut self) {
         let records = std::mem::take(&mut self.open_records);
-        // If `open` has no records, do not replace it. This function runs in every turn, and each new builder would
-        // allocate a buffer.
+        // Do not replace `self.open` if it has no records. Each new batch builder allocates a buffer, and this function
+        // runs in every turn of the event loop.
         if records > 0 {
             self.held.extend(std::mem::take(&mut self.open).finish().map(|batch| (batch, records)));
         }
     }
 
-    /// Passes the records from this event loop turn to the log. Records that do not fit into the log stay in the
-    /// backlog. Returns false if the backlog exceeds its limit.
+    /// Passes the records from this event loop turn to the log, as far as the log has space for them. The other records
+    /// stay in the backlog. Returns false if the backlog exceeds its size limit.
     #[must_use]
     pub(super) fn flush(&mut self, core: &mut Core, is_serving: bool) -> bool {
-        // While older batches wait, keep filling the open batch. Batches should be large, because the log's queue holds
-        // only a few.
+        // Do not close the open batch while older batches still wait for log space. The log's queue holds only a few
+        // batches, so each should be as large as possible.
         if self.held.is_empty() {
             self.hold_open();
         }

@@ -25,7 +25,8 @@ use crate::zab::Learner;
 #[derive(Default)]
 pub(super) struct Forwarding {
     waiting: WaitingLines,
-    /// For each session, the reconnecting clients that wait for the leader to revalidate it, in arrival order.
+    /// The clients that are resuming a session and wait for the leader to revalidate it. Each session has its own
+    /// queue, in arrival order.
     revalidating: HashMap<SessionId, VecDeque<Returning>, FixedState>,
 }
 
@@ -81,9 +82,9 @@ impl Forwarding {
                 } else {
                     self.waiting.push(write.session, waiting);
                 }
-                // Forward the write even if the client's earlier `sync` is still unanswered. The leader answers the
-                // `sync` before it commits the write. So reads that the client sent between these two requests do not
-                // see the write.
+                // Forward the write even if the client's earlier `sync` is still unanswered. The client may have sent
+                // reads between the `sync` and the write, and those reads must not see the write. They do not see it,
+                // because the leader answers the `sync` before it commits the write.
                 let (body, identities) = (Bytes::copy_from_slice(request.body), write.identities.to_vec());
                 zab.request(write.session, write.xid.0, write.op, body, identities);
             }
@@ -98,8 +99,8 @@ impl Forwarding {
         self.waiting.push_own_sync();
     }
 
-    /// Answers the oldest `sync`. Call this after all earlier proposals have been applied. Returns true if that `sync`
-    /// came from `send_own_sync` and not from a client.
+    /// Answers the oldest pending `sync`. Call this only after applying all proposals that precede the `sync`. Returns
+    /// true if this server sent the `sync` for itself (`send_own_sync`), and false if a client requested it.
     pub(super) fn answer_sync(&mut self, core: &mut Core) -> bool {
         match self.waiting.sync_done(core.pipeline().zxid()) {
             Some(SessionId::NONE) => return true,
@@ -109,14 +110,14 @@ impl Forwarding {
         false
     }
 
-    /// Call this before a committed record is applied. If the record is a local client's write, the client's earlier
-    /// reads must not see that write. Where necessary, this function therefore ends the current segment of the open
-    /// batch. The reads are then served from a tree version without the write.
+    /// Keeps a local client's earlier reads from seeing its later write. Call this before applying a committed record,
+    /// because the record may be such a write. If necessary, this function ends the current segment of the open batch.
+    /// The earlier reads are then served from that segment's tree version, which does not contain the write.
     pub(super) fn prepare_segment(&self, core: &mut Core, record: &[u8]) {
         let Ok(header) = TxnHeader::decode(&mut Reader::new(record)) else { return };
-        // A `closeSession` may need several transactions. The first of them is only a marker, and it reuses the
-        // `createSession` opcode. So if the session waits for a `closeSession`, treat a `createSession` record as the
-        // start of that request.
+        // A `createSession` record can be the start of a client's `closeSession`. Closing a session may take several
+        // transactions, and the first is only a marker that reuses the `createSession` opcode. So if the session has a
+        // pending `closeSession`, match this record to that request.
         let asks_for_end = || self.waiting.end_of(header.session).filter(|_| header.op == OpCode::CREATE_SESSION);
         if let Some(waiting) = self.waiting.front(header.session, header.cxid).or_else(asks_for_end) {
             waiting.begin_write(core);
@@ -173,8 +174,8 @@ impl Forwarding {
         match core.pipeline_mut().reopen_as_learner(now, session, &password, connect.timeout_ms, connection.owner()) {
             LearnerReopened::Here(reopened) => clients::reply_reopened(core, connection, session, reopened),
             LearnerReopened::AskLeader { timeout_ms } => {
-                // Stop forwarding requests from the old connection. After leaving that connection, the client may have
-                // sent newer requests through another server.
+                // Stop forwarding the requests that remain on the session's old connection. The client may since have
+                // sent newer requests through another server, so the old ones would run out of order.
                 self.waiting.moved(session, connection);
                 let returning = Returning { connection, timeout_ms, is_checked: true };
                 self.revalidating.entry(session).or_default().push_back(returning);

@@ -25,38 +25,40 @@ pub(super) struct Reconfiguration {
 }
 
 impl Reconfiguration {
-    /// Call this when a reconfiguration that a local client requested is committed, and the response is in the open
-    /// batch.
+    /// Notes that the open batch contains the response to a `reconfig` request from a client of this server. Call this
+    /// when that reconfiguration is committed.
     pub(super) const fn note_answer(&mut self, session: SessionId) {
         self.requested_by = Some(session);
         self.is_answer_open = true;
     }
 
-    /// Call this when closing the open batch. Returns whether the batch must be held back. That is the case if it
-    /// contains the response to a `reconfig` request, and this server still waits for the new configuration to be
-    /// saved.
+    /// Call this when closing the open batch. Returns whether the caller must hold the batch back because it contains
+    /// the response to a `reconfig`. That response must wait until both this server and a quorum have saved the new
+    /// configuration.
     pub(super) fn take_open_answer(&mut self, configurations: &Configurations) -> bool {
         std::mem::take(&mut self.is_answer_open) && (configurations.is_saving() || self.unconfirmed > 0)
     }
 
-    /// Call this when a configuration is activated. If a client of this server requested the configuration and the
-    /// leader is unchanged, returns that client's session. The caller must then send a `sync` with that session id, to
-    /// learn when a quorum has saved the configuration. The response to the client is held back until the leader
-    /// answers the `sync`.
+    /// Call this when a configuration is activated. The client that requested it gets its response only after a quorum
+    /// has saved the configuration. To learn when that has happened, the caller sends the leader a `sync` with the
+    /// returned session id. The response is held back until the leader answers.
     ///
-    /// The answer to the `sync` proves that a quorum has saved the configuration. The leader sends that answer only
-    /// after a quorum has answered a later ping or acknowledged a later proposal. A member does neither until it has
-    /// saved the configuration. If the reconfiguration changes the leader, no `sync` is sent, because the new leader
-    /// could not give that proof.
+    /// Returns `None` if no client of this server requested the configuration, or if the leader changes.
+    ///
+    /// The answer to the `sync` proves that a quorum has saved the configuration. The leader answers only after a
+    /// quorum has responded to a later ping or proposal. A member does not respond to those until it has saved the
+    /// configuration.
+    ///
+    /// If the reconfiguration changes the leader, this server sends no `sync`. An answer from the new leader would not
+    /// give the same proof.
     pub(super) fn begin_quorum_wait(&mut self, leader_stays: bool) -> Option<SessionId> {
         let session = self.requested_by.take().filter(|_| leader_stays);
         self.unconfirmed += u32::from(session.is_some());
         session
     }
 
-    /// Call this when the leader answers one of the `sync` requests that this server sends after `begin_quorum_wait`.
-    /// The answer belongs to the oldest such request. It confirms that a quorum has saved the corresponding
-    /// configuration.
+    /// Ends the oldest wait that `begin_quorum_wait` started. Call this when the leader answers the `sync` that was
+    /// sent for that wait. The answer confirms that a quorum has saved the configuration.
     pub(super) fn end_quorum_wait(&mut self, cx: &mut Context<'_>) -> Step {
         self.unconfirmed -= 1;
         self.finish_if_saved(cx)
@@ -73,8 +75,9 @@ impl Reconfiguration {
         self.leaves.is_some()
     }
 
-    /// Does nothing until both this server and a quorum have saved the new configuration. Then either answers the
-    /// client that requested the reconfiguration, or performs the scheduled step-down.
+    /// Finishes the reconfiguration once both this server and a quorum have saved the new configuration. If a client is
+    /// waiting for its `reconfig` response, this call sends that response. Otherwise it performs the step-down, if one
+    /// is scheduled.
     pub(super) fn finish_if_saved(&mut self, cx: &mut Context<'_>) -> Step {
         if cx.configurations.is_saving() || self.unconfirmed > 0 {
             return Ok(());
@@ -89,8 +92,9 @@ impl Reconfiguration {
 pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u8], is_awaited: bool) -> Step {
     if cx.is_reconfig_enabled() {
         match parse(text) {
-            // Ignore an outdated reconfiguration that is replayed during catch-up. A configuration sent with NEWLEADER
-            // is never ignored.
+            // During catch-up, the leader may replay an old reconfiguration that is no newer than the active
+            // configuration. Ignore such a transaction, but never a configuration that came with NEWLEADER
+            // (`is_awaited`).
             Some(membership) if !is_awaited && membership.version <= cx.configurations.active().version => {}
             Some(membership) => cx.configurations.set_last_seen(cx.core, cx.election, Arc::new(membership)),
             None => tracing::error!(
@@ -120,10 +124,12 @@ pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u
 /// Whether this server can safely follow the leader while keeping its own configuration. Used only if `reconfigEnabled`
 /// is off.
 ///
-/// With that setting off, a server never saves another configuration (ZOOKEEPER-3829), so the operator must keep all
-/// configuration files equal. If the server followed a reconfigured ensemble, it would acknowledge the new
-/// configuration but forget it on restart. Several such servers could then form a quorum of the old configuration and
-/// elect a second leader. So this server refuses to follow a reconfigured ensemble, unlike an Apache server.
+/// With that setting off, a server never saves a new configuration (ZOOKEEPER-3829). The operator must therefore keep
+/// the configuration files of all servers equal.
+///
+/// Unlike Apache, this server then refuses to follow a reconfigured ensemble. If it followed, it would acknowledge the
+/// new configuration but forget it on restart. Several such servers could form a quorum of the old configuration and
+/// elect a second leader.
 fn can_keep(own: &Membership, leaders_text: &[u8]) -> bool {
     let theirs = parse(leaders_text);
     if theirs.as_ref().is_some_and(|theirs| theirs.same_members(own)) {
@@ -148,9 +154,9 @@ fn can_keep(own: &Membership, leaders_text: &[u8]) -> bool {
     false
 }
 
-/// Logs an error if the leader activates a configuration that is older than this server's. This happens after the data
-/// of an Apache leader was wiped: it restarts at epoch 1, while this server may still have configuration files from
-/// later epochs.
+/// Logs an error if the leader activates a configuration that is older than this server's. This can happen when the
+/// leader is an Apache server whose data was wiped. That leader starts again at epoch 1, while this server may still
+/// have configuration files from later epochs.
 pub(super) fn log_if_older(cx: &Context<'_>, activated: &Membership) {
     let present = cx.configurations.active();
     if cx.is_reconfig_enabled() && activated.version < present.version && !activated.same_members(present) {

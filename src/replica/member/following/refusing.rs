@@ -1,22 +1,26 @@
-//! A member refuses to follow a leader if adopting the leader's unrelated history would delete the member's data.
+//! Protects a member's data from a leader that has an unrelated history. The member refuses to follow that leader if
+//! following would delete the data.
 //!
-//! If several members lost their disks, they may have elected a leader without data. Plain ZAB would then delete the
-//! data of the next member that joins. To detect this, each history has an id ([`HistoryId`]), which members save with
-//! the data.
+//! Suppose that several members lose their disks and then elect a leader that has no data. When a member that still has
+//! its data joins, plain ZAB would delete that data. To let the member detect this case, each history has an id
+//! ([`HistoryId`]). Members save the id with their data.
 //!
-//! A member rejects DIFF and TRUNC if the leader's id differs from its own, or if it was standalone until now. It then
-//! accepts only a whole snapshot ([`crate::zab::Learner`]). Before it installs the snapshot, the member checks whether
-//! the snapshot contains the member's own data ([`View::loss_by`](crate::tree::View::loss_by)).
+//! A member suspects an unrelated history if the leader's history id differs from its own. A member that was a
+//! standalone server until now has the same suspicion. In both cases, it rejects DIFF and TRUNC, and accepts only a
+//! whole snapshot ([`crate::zab::Learner`]). Before installing that snapshot, the member checks whether it would lose
+//! its own data ([`View::loss_by`](crate::tree::View::loss_by)).
 //!
-//! Two unrelated histories can also meet in an election, when all servers start together. The election then picks one
-//! by epoch and length. A member with the losing history normally follows the winner, and keeps its replaced files on
-//! disk. It refuses to follow in two cases. The first is that the winning history began later than the member's own,
-//! even if the winner has reached a higher epoch. The second is that the member's data comes from a standalone server,
-//! and thus has no epoch that an election could compare.
+//! When all servers start together, members with unrelated histories can also take part in the same election. The
+//! election picks the winner by epoch and history length. A member with the losing history normally follows the winner,
+//! and keeps its own old files on disk.
 //!
-//! A member that has refused keeps its data, serves no clients and sits out elections, so the others continue without
-//! it. It periodically looks for a leader again, but does not vote. It keeps looking because the operator may have
-//! changed the ensemble's state.
+//! There are two exceptions. The member refuses to follow if the winning history began later than its own. This holds
+//! even if the winner has reached a higher epoch. The member also refuses if its data comes from a standalone server.
+//! Such data has no epoch, so the election cannot compare it with the other history.
+//!
+//! A member that has refused to follow keeps its data and serves no clients. It does not vote in elections, so the
+//! others continue without it. It still checks periodically for a leader, because the operator may have changed the
+//! ensemble's state.
 
 use crate::ids::{Epoch, HistoryId, Zxid};
 use crate::replica::member::advice::{discard_command, names};
@@ -25,17 +29,18 @@ use crate::storage::epochs::EpochChange;
 use crate::tree::{Loss, Tree};
 use crate::zab::Learner;
 
-/// Returns the leader's history id if this member should save it now. A member without data saves the id at once. A
-/// member with data saves the id only when it also saves the leader's epoch as its current epoch (`current` is `Some`).
-/// Before that point, the member has not yet adopted the leader's data.
+/// Returns the leader's history id if this member should save it now. A member without data saves the id at once.
+///
+/// A member with data must wait until it has adopted the leader's data. At that point it saves the leader's epoch as
+/// its current epoch, so `current` is `Some`. It saves the id together with that epoch.
 pub(super) fn history_to_save(zab: &Learner, cx: &Context<'_>, current: Option<Epoch>) -> Option<HistoryId> {
     let leaders = zab.leaders_history();
     let is_taken_over = current.is_some() || cx.core.log_end() == Zxid::ZERO;
     (is_taken_over && leaders != HistoryId::UNKNOWN).then_some(leaders)
 }
 
-/// Saves the leader's history id. The id is normally saved with the epoch, but a member that rejoins within the same
-/// epoch does not save an epoch.
+/// Saves the leader's history id on its own. A member normally saves this id together with the leader's new epoch. But
+/// a member that rejoins within the same epoch has no new epoch to save, so it needs this function.
 pub(super) fn save_leaders_history(zab: &Learner, cx: &mut Context<'_>) {
     let leaders = zab.leaders_history();
     if leaders != HistoryId::UNKNOWN && leaders != cx.disk.epochs().history {
@@ -43,8 +48,8 @@ pub(super) fn save_leaders_history(zab: &Learner, cx: &mut Context<'_>) {
     }
 }
 
-/// Returns the local data that would be lost if the leader's snapshot `state` replaced the tree. The check runs only if
-/// the leader is suspected of having a different history. Without that suspicion, the result is `None`.
+/// Returns the local data that would be lost if the leader's snapshot `state` replaced the tree. The trees are compared
+/// only if there are signs that the leader's history differs from this server's. Otherwise the result is `None`.
 pub(super) fn loss_by(zab: &Learner, cx: &Context<'_>, state: &Tree) -> Option<Loss> {
     let is_suspect = zab.is_of_another_history() || zab.is_suspect_rollback(state.view().zxid());
     is_suspect.then(|| cx.core.pipeline().view().loss_by(state.view()))?
@@ -54,24 +59,25 @@ pub(super) fn loss_by(zab: &Learner, cx: &Context<'_>, state: &Tree) -> Option<L
 pub(super) fn must_not_lose(zab: &Learner, cx: &Context<'_>, loss: &Loss) -> bool {
     let log_end = cx.core.log_end();
     let was_standalone = log_end > Zxid::ZERO && log_end.epoch().0 == 0;
-    // If the local data has no history id, it may belong to the leader's history. That is possible only if all the data
-    // in `loss` was created after the leader's history began.
+    // Local data that has no history id may belong to the leader's history. That is possible only if every znode in
+    // `loss` was created after the leader's history began.
     let may_be_leaders =
         cx.disk.epochs().history == HistoryId::UNKNOWN && zab.leaders_history().began_by(loss.oldest.0.cast_unsigned());
-    // Different history ids alone are no reason to refuse. After an Apache server has been leader, two members can have
-    // different ids and still share most znodes.
+    // The leader's history id may differ from this server's, but that alone is no reason to refuse the leader. After an
+    // Apache server has led the ensemble, two members can have different ids and still share most znodes.
     was_standalone
         || loss.survivors == 0
             && !may_be_leaders
             && (zab.has_younger_leader() || !cx.handover.has_voted_for(zab.leader()))
 }
 
-/// Returns the local data that this server would lose by following a leader with a different history and an earlier
-/// epoch. The handshake with such a leader fails before the leader can send a snapshot. The leader's tree is therefore
-/// unknown, so this function compares the local tree with an empty one.
+/// Returns the local data that this server would lose by following a leader with a different history and a lower epoch.
+/// The handshake with such a leader fails before the leader can send a snapshot. The leader's tree is therefore
+/// unknown, and this function assumes that it is empty.
 pub(super) fn loss_to_younger(zab: &Learner, cx: &Context<'_>) -> Option<Loss> {
-    // Report no loss while a restore from a snapshot file is incomplete, because this member must then keep voting and
-    // retry soon. If a loss were reported, the member would refuse the leader and leave the ensemble.
+    // Return `None` while the operator is still restoring the ensemble from a snapshot file. During a restore, this
+    // member must keep voting and soon try again to join. Returning a loss would instead make it refuse the leader and
+    // leave the ensemble.
     let is_younger = zab.epoch() == Epoch(0)
         && !zab.awaits_restore()
         && zab.leaders_history().contradicts(cx.disk.epochs().history)

@@ -28,18 +28,18 @@ use crate::wire::op::OpCode;
 use crate::wire::txn::TxnHeader;
 use crate::zab::{self, Learner, LearnerAction};
 
-/// Pause between 256 KiB reads from the leader while the learner's backlog is large. A few megabytes per second still
-/// arrive, so the learner sees pings and notices a closed connection.
+/// While its backlog is large, the learner pauses this long after each 256 KiB that it reads from the leader. It still
+/// reads a few megabytes per second, so it sees pings and notices a closed connection.
 pub(crate) const SLOW_READ_PAUSE: Duration = Duration::from_millis(50);
 
-/// The pause between two reads from the leader while synchronization waits for a disk operation. The operation may take
-/// minutes, and all data received from the leader stays in memory until the operation completes. The learner therefore
-/// reads slowly. The leader expects no response during the operation.
+/// How long a learner pauses between reads from the leader while its synchronization waits for a disk operation. That
+/// operation may take minutes, and everything that the learner reads meanwhile stays in memory. Reading slowly limits
+/// this memory. It does no harm, because the leader expects no response during the operation.
 pub(crate) const STEP_READ_PAUSE: Duration = Duration::from_millis(500);
 
-/// The longest pause between reads from the leader. With this pause, the learner almost stops reading. It applies when
-/// the data buffered during a disk operation reaches half of the buffer's limit. The pause ends early when the disk
-/// operation completes.
+/// The longest pause between two reads from the leader. During a disk operation, the learner buffers the data that it
+/// receives. Once that buffer is half full, the learner uses this pause and so almost stops reading. The pause ends
+/// early when the disk operation completes.
 pub(crate) const LONG_READ_PAUSE: Duration = Duration::from_secs(60);
 
 /// The state of a follower or observer.
@@ -56,8 +56,8 @@ pub(crate) struct Following {
     /// The number of the leader's pings that are not yet answered. The answers wait while a configuration is being
     /// saved.
     unanswered_pings: u32,
-    /// For latency metrics: the records that are not yet durable, grouped by creation time. Each entry has the group's
-    /// last zxid, its creation time and its record count.
+    /// The records that are not yet durable, kept for latency metrics. Consecutive records with the same creation time
+    /// share one entry. An entry holds their last zxid, their creation time and their count.
     unacknowledged: VecDeque<(Zxid, WallTime, u64)>,
 }
 
@@ -69,8 +69,8 @@ enum Phase {
     },
     /// Serves clients.
     Serving {
-        /// Set if this member may have lost acknowledged writes (its history is "in doubt"). Once the log is durable up
-        /// to this zxid, the member has all those writes again.
+        /// Set while this member is "in doubt", which means that it may have lost acknowledged writes. The member has
+        /// recovered all those writes once its log is durable up to this zxid.
         proves_at: Option<Zxid>,
     },
 }
@@ -142,9 +142,9 @@ impl Following {
     /// Reconnects to the same leader, without an election, and requests a snapshot. This is needed when the leader's
     /// records do not match the local history.
     ///
-    /// This server avoids an election, because an election could start an endless cycle. To request a snapshot, a
-    /// follower hides its history from the leader. It then does not count towards the quorum that establishes an epoch.
-    /// That does not matter to the current leader, whose epoch is established.
+    /// An election at this point could start an endless cycle. To request a snapshot, a follower hides its history from
+    /// the leader. Such a follower does not count towards the quorum that establishes an epoch. This is harmless with
+    /// the current leader, because its epoch is already established.
     ///
     /// But a newly elected leader may need this server for its quorum, for example if only two members are left. If
     /// this server hides its history, the new leader gets no quorum. If this server shows its history, synchronization
@@ -494,8 +494,8 @@ impl Following {
         cx.handover.designate(designated);
         let step_down = StepDown::because("the ensemble was reconfigured: new leader or new role");
         if designated.is_none() {
-            // Without `designated`, the configuration arrived during synchronization. The server has no clients to
-            // answer yet, so step down at once.
+            // `designated` is `None` only for a configuration that arrived during synchronization. This server has no
+            // clients to answer yet, so it can step down at once.
             return Err(step_down);
         }
         // Before stepping down, try to answer the client that requested the reconfiguration.

@@ -80,8 +80,9 @@ impl Waiting {
         self.connection
     }
 
-    /// Ends the current segment of the open batch if the client has queued reads that must see the state just before
-    /// this write. Those reads are then served from the tree version at the end of that segment.
+    /// Prepares the open batch for this write. The client may have sent reads between its previous write and this one,
+    /// and those reads must not see this write. If necessary, this function therefore ends the batch's current segment.
+    /// The reads then use the tree version at the end of that segment.
     pub(super) fn begin_write(&self, core: &mut Core) {
         core.begin_write(self.connection, self.after_read);
     }
@@ -191,7 +192,8 @@ impl WaitingLines {
         Some(session)
     }
 
-    /// Returns the request at the front of the session's queue if it produced the transaction with this `cxid`.
+    /// Finds the request that produced the session's transaction with this `cxid`. Looks only at the front of the
+    /// session's queue, and returns `None` if the request there does not match.
     pub(super) fn front(&self, session: SessionId, cxid: i32) -> Option<&Waiting> {
         let front = self.lines.get(&session)?.front()?;
         (front.answer.is_none() && front.op != OpCode::SYNC && front.xid.0 == cxid).then_some(front)
@@ -234,8 +236,9 @@ impl WaitingLines {
         self.lines.remove(&session);
     }
 
-    /// Forgets a session that will get no more responses. Its entries in `syncs` remain, because the leader's SYNC
-    /// packets are matched to the entries in order. Without them, later answers would go to the wrong requests.
+    /// Forgets a session that will get no more responses, but keeps its entries in `syncs`. Each SYNC packet from the
+    /// leader answers the oldest entry there. If entries were removed, later packets would be matched to the wrong
+    /// requests.
     pub(super) fn forget(&mut self, session: SessionId) {
         self.lines.remove(&session);
         self.newest.remove(&session);

@@ -1,10 +1,11 @@
 //! Manages the key from which an ensemble derives session passwords. `session::password` explains how the key is used.
 //!
-//! The leader activates a key when every member has connected and can use it. When a server without key support
-//! connects (an Apache server, or an earlier release), the leader withdraws the key. Each member then disconnects the
-//! clients whose passwords were derived from the key. The clients connect again, keep their sessions, and receive
-//! passwords computed as in Apache. The server without key support may join only after that, unless it is needed for a
-//! quorum (`zab::leader::keys`).
+//! The leader activates a key once every member has connected and supports keys. It withdraws (deactivates) the key
+//! when a server without key support connects, such as an Apache server or an earlier release.
+//!
+//! After a withdrawal, each member disconnects the clients whose passwords were derived from the key. These clients
+//! reconnect, keep their sessions, and receive Apache-style passwords. The server without key support must wait for
+//! these steps before it joins, unless it is needed for a quorum (`zab::leader::keys`).
 //!
 //! The leader derives each of these steps from the replicated state, so a new leader continues where the previous one
 //! stopped.
@@ -13,8 +14,9 @@ use crate::ids::Zxid;
 use crate::replica::core::{Core, clients};
 use crate::zab::{KeyPlan, Leader};
 
-/// Decides whether the key for session passwords must be activated or withdrawn, given which members support it. Call
-/// it when a member connects, and also periodically, because the configuration may change.
+/// Decides whether the ensemble must start or stop using the key for session passwords. The answer depends on whether
+/// all members support the key. Call this when a member connects. Also call it periodically, because the configuration
+/// may change.
 pub(super) fn plan(zab: &mut Leader, core: &Core) -> Option<KeyPlan> {
     let pipeline = core.pipeline();
     if pipeline.is_leading() && pipeline.has_to_withdraw_key() {
@@ -23,16 +25,17 @@ pub(super) fn plan(zab: &mut Leader, core: &Core) -> Option<KeyPlan> {
     zab.plan_key(core.now().instant, pipeline.key_use(), pipeline.view().uses_session_key())
 }
 
-/// Completes the activation or withdrawal of the key. Call this after creating the transaction `zxid` that carries out
-/// `plan`. `was_in_use` is whether the key was in use before that transaction.
+/// Completes the activation or withdrawal of the key for session passwords. The caller first creates the transaction
+/// that carries out `plan`, and then passes its `zxid` here. `was_in_use` says whether the key was in use before that
+/// transaction.
 pub(super) fn finish(zab: &mut Leader, core: &mut Core, plan: KeyPlan, zxid: Zxid, was_in_use: bool) {
     zab.key_proposed(plan);
     match plan {
         KeyPlan::Use => {
             tracing::info!(target: "ensemble", %zxid, "secret session passwords enabled, all members support them");
         }
-        // The key was already withdrawn, so no connections need closing. The withdrawal is only repeated for a learner
-        // that missed it.
+        // The leader had already withdrawn the key, and only repeats the transaction for a learner that missed it. No
+        // client connections need to be closed this time.
         KeyPlan::Withdraw if !was_in_use => {}
         KeyPlan::Withdraw => {
             tracing::info!(

@@ -12,8 +12,9 @@ use crate::wire::quorum::ForwardedRequest;
 pub(super) struct LearnerRequest {
     request: ForwardedRequest,
     identities: Vec<Id<'static>>,
-    /// The session owner on whose behalf the request runs. This is normally the learner that forwarded it, identified
-    /// by its link. The special values [`Owner::MOVED`] and [`Owner::BARRED`] make the request fail.
+    /// The sender of the request, which the pipeline compares with the session's current owner. Normally this is the
+    /// link of the learner that forwarded the request. To make the request fail, the leader replaces it with
+    /// [`Owner::MOVED`] or [`Owner::BARRED`].
     owner: Owner,
 }
 

@@ -34,8 +34,9 @@ struct Link {
 /// How far the leader has processed the first packet of a learner's connection.
 enum Greeting {
     Awaited,
-    /// The packet claims the id of a server that is already connected. The leader holds the packet back until that
-    /// server's configured addresses are resolved ([`Action::LookUpMember`]).
+    /// The packet claims a server id that another connection already uses. To choose between the two connections, the
+    /// leader needs the IP addresses that are configured for that id. It holds the packet back until they are resolved
+    /// ([`Action::LookUpMember`]).
     Contested(ServerId, QuorumPacket),
     Delivered,
 }
@@ -135,7 +136,8 @@ impl Links {
     }
 
     /// Holds back `greeting`, the first packet on `link`, because its sender claims the id of a member that is already
-    /// connected. The packet waits until that member's host names are resolved.
+    /// connected. The leader first resolves that member's host names. The addresses help it to decide which connection
+    /// is the real member.
     pub(super) fn contest(&mut self, core: &mut Core, link: LinkId, server: ServerId, greeting: QuorumPacket) {
         if !self.links.values().any(|link| link.contested() == Some(server)) {
             core.emit(Action::LookUpMember(server));
@@ -145,8 +147,8 @@ impl Links {
         }
     }
 
-    /// Finds a link that claimed the id `server` while another link was using that id. The first packet of such a link
-    /// is held back. Takes out that packet, and returns it with the id of its link.
+    /// Returns a link that contests the id `server`, together with the link's first packet. A link contests an id by
+    /// claiming it while another link is using it. Its first packet is then held back until this function takes it.
     pub(super) fn take_contested(&mut self, server: ServerId) -> Option<(LinkId, QuorumPacket)> {
         let (link, entry) = self.links.iter_mut().find(|(_, link)| link.contested() == Some(server))?;
         match std::mem::replace(&mut entry.greeting, Greeting::Delivered) {

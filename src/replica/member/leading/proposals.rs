@@ -15,9 +15,9 @@ pub(super) struct Proposals {
     open: Vec<u8>,
     /// The zxid of each record in `open`, and the offset at which the record ends.
     open_ends: Vec<(Zxid, usize)>,
-    /// The proposed records, in order. They stay here until they can be added to the history. ZAB's own queue cannot
-    /// supply them, because ZAB removes a record from it before reporting the commit. ZAB also clears that queue when
-    /// the leader steps down.
+    /// The proposed records, in order, kept until they are added to the history. ZAB queues the same records, but has
+    /// already dropped them when the history needs them. It removes each record before it reports the commit, and
+    /// clears its queue when the leader steps down.
     proposed: VecDeque<(Zxid, Bytes)>,
 }
 

@@ -1,11 +1,12 @@
-//! Requests that wait for log space, queued by *origin*. Each learner's link is one origin, and this server's shards
-//! together are another.
+//! Queues for the requests that wait for log space. There is one queue per *origin*, which is the source of a request.
+//! Each learner's link is an origin. All shards of this server together count as one more origin.
 //!
 //! Requests of one origin keep their order, because clients and Apache's learners (`CommitProcessor`) expect responses
-//! in request order. Requests of different origins may overtake each other. So a forwarded request that waits on a full
-//! disk blocks neither other learners nor the leader's own clients. When a session moves to another origin, its new
-//! requests could overtake its old ones. The old requests are therefore marked, and rejected when they leave the queue
-//! ([`StalledLines::moved`]).
+//! in request order. Requests of different origins may overtake each other. So if one learner's request waits for disk
+//! space, it does not block other learners or the leader's own clients.
+//!
+//! When a session moves to another origin, its new requests could overtake its old ones. To prevent this reordering,
+//! the leader marks the old requests ([`StalledLines::moved`]). It rejects them when they leave the queue.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -115,8 +116,8 @@ impl StalledLines {
         }
     }
 
-    /// Marks the queued requests of `session` after the session has moved to `owner`. Requests that came from any other
-    /// owner will fail, even if the session moves back before they are processed.
+    /// Call this when `session` has moved to `owner`. Marks the session's queued requests that came from a different
+    /// owner. The marked requests will fail, even if the session moves back before they are processed.
     pub(super) fn moved(&mut self, session: SessionId, owner: Owner) {
         for stalled in &mut self.items {
             if let Stalled::Forwarded(_, request) = stalled

@@ -42,12 +42,14 @@ pub(crate) struct Leading {
     /// Requests that wait for log space.
     stalled: StalledLines,
     endings: Endings,
-    /// The local connections whose sessions recently moved to a learner, each with the time of the move. The shards
-    /// close such a connection one tick after the move, or earlier if the session ends or moves back.
+    /// The sessions that recently moved from this server to a learner. Each entry holds the time of the move and the
+    /// session's old connection on this server. The shards close that connection one tick after the move. They close it
+    /// earlier if the session ends or moves back.
     left: BTreeMap<SessionId, (Instant, ConnectionId)>,
     /// Whether a quorum has saved the committed configuration; see [`LeaderAction::Saved`].
     is_configuration_saved: bool,
-    /// A postponed decision to step down. It takes effect as soon as this server's configurations are saved.
+    /// Set if the leader has decided to step down, but must first finish saving the ensemble configuration to disk. It
+    /// steps down as soon as that save completes.
     leaves: Option<StepDown>,
     /// Data for the latency metrics, with one entry per batch that is not yet durable on this server. An entry holds
     /// the batch's last zxid and the creation times of its records. The entry is kept separately from the batch,
@@ -72,7 +74,8 @@ impl Leading {
     /// Starts leading after an election. Even a server that is in doubt (it may have lost acknowledged writes) can win
     /// an election, once it has heard from all other voters.
     pub(crate) fn start(cx: &mut Context<'_>, mut options: zab::Options) -> Self {
-        // A leader that may have lost acknowledged writes must not overrule a follower that has a longer history.
+        // In some cases, a leader may truncate the history of a follower that is ahead of it. Clearing `is_counted`
+        // forbids this while the leader is in doubt, because the follower's extra records may be acknowledged writes.
         options.is_counted = !doubt::is_in_doubt(cx);
         options.is_named = options.history != HistoryId::UNKNOWN;
         if !options.is_named {
@@ -115,8 +118,8 @@ impl Leading {
         self.update_key(cx.core)
     }
 
-    /// Steps down if a reconfiguration requires it. Also steps down if the disk has been full for long enough, provided
-    /// that the other members can elect a new leader.
+    /// Steps down if a reconfiguration requires it. Also steps down if the disk has been full for too long and the
+    /// other members can elect a new leader.
     pub(crate) fn leave_if_due(&mut self, cx: &mut Context<'_>) -> Step {
         let is_disk_full = cx.full_disk.is_step_down_due(cx.now(), self.since, cx.options);
         if is_disk_full && self.has_clients() && self.zab.is_dispensable() {
@@ -179,8 +182,8 @@ impl Leading {
         self.zab.timer()
     }
 
-    /// Returns the zxid after which the log must be kept, because learners that are catching up still need those
-    /// records. Returns `None` if no learner is catching up.
+    /// Tells which part of the log must be kept for learners that are catching up. They still need every record after
+    /// the returned zxid. Returns `None` if no learner is catching up.
     pub(crate) fn log_needed(&self) -> Option<Zxid> {
         self.zab.log_needed()
     }
@@ -332,8 +335,8 @@ impl Leading {
         strangers::log_if_stranger(&self.zab, &self.links, link);
     }
 
-    /// Accepts or closes each connection that claims the id `server`. The decision had to wait until that server's
-    /// `addresses` were resolved.
+    /// Accepts or closes each waiting connection that claims the server id `server`. These connections have waited for
+    /// the lookup of that server's configured host names. `addresses` is the result of the lookup.
     fn decide_contests(&mut self, cx: &mut Context<'_>, server: ServerId, addresses: &[IpAddr]) -> Step {
         while let Some((link, greeting)) = self.links.take_contested(server) {
             if strangers::is_taken(&self.zab, &self.links, cx.now(), link, server, addresses) {
@@ -401,8 +404,8 @@ impl Leading {
     /// Performs all actions that the ZAB leader has queued.
     pub(crate) fn drive(&mut self, cx: &mut Context<'_>) -> Step {
         self.zab.set_saving(cx.configurations.is_saving());
-        // Session passwords may be derived from the key in either the newest or the committed tree version, so check
-        // whether either version has a key.
+        // The key for session passwords counts as in use if the newest or the committed tree version has it. A client's
+        // password may have been derived from the key in either version.
         let is_in_use = cx.core.pipeline().view().uses_session_key() || self.committed_version.uses_session_key();
         self.zab.set_key_in_use(cx.now(), is_in_use);
         while let Some(action) = self.zab.poll() {
@@ -411,8 +414,8 @@ impl Leading {
         if self.zab.take_key_news() { self.update_key(cx.core) } else { Ok(()) }
     }
 
-    /// Performs the actions caused by one packet before the next packet is read. Each forwarded request thus sees the
-    /// state as it was when the request arrived.
+    /// Performs the actions that the last packet caused. Call this before reading the next packet. If the packet was a
+    /// forwarded request, the leader then processes it before later packets can change the state.
     fn drive_between_packets(&mut self, cx: &mut Context<'_>) -> Step {
         while let Some(action) = self.zab.poll_between() {
             self.perform(cx, action)?;
@@ -515,8 +518,8 @@ impl Leading {
         let sessions = cx.core.pipeline_mut().sessions_mut();
         for (session, timeout_ms) in touched {
             if is_stranger && sessions.owner(session).is_none() {
-                // Ignore a stranger's report about a session that no server owns. Otherwise the stranger could keep a
-                // dead client's locks alive.
+                // Ignore a stranger's claim that this session is active, because no server owns the session. Its client
+                // may be dead, and the stranger must not keep that client's locks alive.
                 continue;
             }
             if sessions.touch_for(session, timeout_ms, Owner::learner(link.0), now) == Err(SessionError::Moved) {
@@ -525,9 +528,9 @@ impl Leading {
         }
     }
 
-    /// Closes the local connection that `session` used before it moved to a learner. If that connection stayed open,
-    /// its client could believe that it still holds its locks. Call this when the session ends or moves back to this
-    /// server.
+    /// Closes the old connection that `session` left on this server when it moved to a learner. Call this when the
+    /// session ends or moves back to this server. Otherwise the client on the old connection could believe that it
+    /// still holds its locks.
     fn close_left(&mut self, core: &mut Core, session: SessionId) {
         if let Some((_, connection)) = self.left.remove(&session) {
             core.reply(connection, ReplyKind::Close);
@@ -552,17 +555,18 @@ impl Leading {
         Ok(())
     }
 
-    /// Processes a forwarded request, or queues it until the log has space. Unlike a local request, a forwarded request
-    /// is not rejected when the disk is full. The error would have to reach the learner in a transaction, which needs
-    /// log space too.
+    /// Processes a forwarded request, or queues it until the log has space. On a full disk, the leader rejects requests
+    /// from its own clients, but it cannot reject a forwarded request. It would have to send the error to the learner
+    /// as a transaction, and that transaction also needs log space.
     fn handle_forwarded(&mut self, cx: &mut Context<'_>, link: LinkId, mut learner: LearnerRequest) -> Step {
         let is_ready = || !self.is_deciding() || primary::has_room_for_write(cx.core, &learner.as_request());
         if !self.stalled.holds_up(Origin::Learner(link)) && is_ready() {
             return self.process_forwarded(cx, link, &learner);
         }
-        // Check the session's owner before queuing the request. The session may have moved to another server, and may
-        // move back while the request waits. The request must still fail in that case, or it would run after newer
-        // requests that the client sent through the other server (simulator seed 196353).
+        // Check which server owns the session now, before the request is queued. If the session has moved to another
+        // server, the request must fail. A later check could miss the move, because the session may move back while the
+        // request waits. The request would then run after newer requests that the client sent through the other server
+        // (simulator seed 196353).
         if let Some(owner) = cx.core.pipeline().sessions().owner(learner.as_request().session) {
             learner.note_session_owner(owner);
         }
@@ -680,9 +684,9 @@ impl Leading {
     /// Sends the open batch to the log and the learners if the last request was a reconfiguration. Call this after each
     /// request. A reconfiguration must be the last record of its batch, because later records need a different quorum.
     ///
-    /// The leader sends the proposal without waiting until it has saved the new configuration itself. This has a known
-    /// risk. Suppose that the leader's save fails, and that the new configuration has no quorum without this server.
-    /// The members that acknowledged the proposal then cannot elect a leader until this server has saved the
+    /// The leader proposes the new configuration before it has saved that configuration to its own disk. This is a
+    /// known risk if the new configuration needs this server for a quorum. If the save then fails, the members that
+    /// acknowledged the proposal cannot elect a leader. They stay without one until this server has saved the
     /// configuration.
     fn launch_if_reconfigured(&mut self, cx: &mut Context<'_>) {
         let Some(membership) = cx.core.pipeline_mut().take_reconfigured() else { return };

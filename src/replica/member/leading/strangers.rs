@@ -1,5 +1,5 @@
-//! The leader's restrictions on *strangers* (servers that are in no configuration), and its checks on servers that
-//! claim to be members.
+//! Limits what *strangers* may do on the leader. A stranger is a server that is in no configuration. This module also
+//! checks servers that claim to be members.
 //!
 //! Servers do not authenticate each other. As in an Apache ensemble without quorum SASL or TLS, the quorum port needs a
 //! firewall. The following rules limit the damage if the port has no firewall.
@@ -17,9 +17,9 @@
 //! Each request is checked against the committed and the proposed configuration. So these restrictions end when
 //! `reconfig` adds a stranger to the ensemble, and begin when `reconfig` removes a member.
 //!
-//! A member may connect from an address that is not in its `server.N` line: behind NAT, in Docker, with Kubernetes
-//! service names, or on a multi-homed host. So the leader compares a connection's address with that line only if two
-//! servers with the same id connect from different addresses ([`is_taken`]):
+//! The leader normally does not check the address from which a member connects. That address may differ from the
+//! member's `server.N` line: behind NAT, in Docker, with Kubernetes service names, or on a multi-homed host. The
+//! configured address matters only if two servers claim the same id from different addresses ([`is_taken`]):
 //!
 //! - A new connection from a configured address always replaces the existing connection.
 //! - A new connection from any other address is rejected if the server on the existing connection is following, or is
@@ -40,8 +40,10 @@ use crate::wire::quorum::{LearnerInfo, QuorumPacket};
 use crate::zab::{Leader, Strangers};
 
 /// Detects two servers that use the same id. `greeting` is the first packet of a new connection, and contains the
-/// sender's id. Returns that id if a server with the same id is already connected from another address. A member that
-/// has only changed its address is not reported, because its old connection is closed or has been silent for a tick.
+/// sender's id. Returns that id if another connection, from a different IP address, already uses it.
+///
+/// A member that has merely moved to a new address is not reported. Its old connection no longer counts, because it is
+/// closed or has been silent for a tick.
 pub(super) fn contested(
     zab: &Leader,
     links: &Links,
@@ -95,17 +97,17 @@ pub(super) fn log_if_stranger(zab: &Leader, links: &Links, link: LinkId) {
     }
 }
 
-/// Whether the leader distrusts everything that this learner reports about its clients. This is the case if the learner
-/// is a stranger (a server in no configuration) and the setting for strangers is not `Accepted`.
+/// Whether the leader distrusts everything that this learner reports about its clients. The leader distrusts only
+/// strangers (servers that are in no configuration). With `Strangers::Accepted`, it trusts those too.
 pub(super) fn is_limited(zab: &Leader, cx: &Context<'_>, link: LinkId) -> bool {
     zab.stranger(link).is_some() && cx.strangers() != Strangers::Accepted
 }
 
 /// Removes untrusted identities from the request of a stranger (a server that is in no configuration).
 ///
-/// Returns false if the request must be dropped without a response. This happens if the stranger may not use the
-/// session and the session's real client is on another server. An error response would reach the real client, which did
-/// not send the request.
+/// Returns false if the request must be dropped without a response. This happens when the stranger sends a forbidden
+/// request in the name of another server's client. An error response would reach that client, although it never sent
+/// the request.
 pub(super) fn restrict(zab: &Leader, cx: &Context<'_>, link: LinkId, learner: &mut LearnerRequest) -> bool {
     let Some(server) = zab.stranger(link) else { return true };
     if cx.strangers() == Strangers::Accepted {
@@ -116,8 +118,8 @@ pub(super) fn restrict(zab: &Leader, cx: &Context<'_>, link: LinkId, learner: &m
     let (session, owner, sessions) = (request.session, request.owner, cx.core.pipeline().sessions());
     let may_act = match request.op {
         OpCode::CREATE_SESSION => return is_created_at(cx, server, session) && !sessions.is_live(session),
-        // Allow `sync`: it uses no session. The learner pairs answers with `sync` requests by their order, so a dropped
-        // `sync` would block later ones.
+        // Allow `sync`, because it uses no session. Dropping it would also block later `sync` requests, because the
+        // learner matches answers to requests by their order.
         OpCode::SYNC => return true,
         OpCode::CLOSE_SESSION => is_created_at(cx, server, session),
         _ => request.identities.iter().all(|id| id.scheme == "ip"),
@@ -126,15 +128,15 @@ pub(super) fn restrict(zab: &Leader, cx: &Context<'_>, link: LinkId, learner: &m
     if may_act {
         return can_take_session(zab, cx, link, session);
     }
-    // If the session is not live on the leader, assume that this learner owns it. It may be a local session, which only
-    // the learner knows.
+    // Check whether this learner owns the session. A session that is not live on the leader may be a local session,
+    // which only the learner knows. So assume that the learner owns such a session.
     let is_held_here = !sessions.is_live(session) || sessions.owner(session) == Some(owner);
     learner.bar();
     is_held_here
 }
 
-/// Whether the learner on `link` may use `session`. A stranger may use the session only if the session has no other
-/// owner.
+/// Whether the learner on `link` may use `session`. An untrusted stranger may not take a session away from a local
+/// client or from another connected learner.
 pub(super) fn can_take_session(zab: &Leader, cx: &Context<'_>, link: LinkId, session: SessionId) -> bool {
     if !is_limited(zab, cx, link) {
         return true;
@@ -146,9 +148,9 @@ pub(super) fn can_take_session(zab: &Leader, cx: &Context<'_>, link: LinkId, ses
     }
 }
 
-/// Whether the session id shows that `server` created the session. The top byte of a session id is the low byte of its
-/// creator's server id. Returns false if a configured member's id has the same low byte, because that member may be the
-/// creator.
+/// Whether the session id shows that `server`, a stranger, created the session. The top byte of a session id is the low
+/// byte of its creator's server id. Two server ids can have the same low byte. If `server` shares it with a configured
+/// member, either could be the creator, so the result is false.
 fn is_created_at(cx: &Context<'_>, server: ServerId, session: SessionId) -> bool {
     let is_of = |server: ServerId| session.0 >> 56 == (server.0 << 56) >> 56;
     let mut members = [Some(cx.configurations.active()), cx.configurations.last_seen()]

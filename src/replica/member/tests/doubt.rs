@@ -3,8 +3,8 @@
 use super::*;
 use crate::replica::member::disk::Disk;
 
-/// Disconnects `learners` from their leader, server 3, and lets the simulation run. Only the servers in `up` are up
-/// during that run, so server 3 is down unless `up` lists it.
+/// Disconnects `learners` from their leader, server 3. Then runs the simulation with only the servers that `up` lists.
+/// To keep the leader running, include 3 in `up`.
 fn lose_leader(world: &mut World, learners: &[i64], up: &[i64]) {
     for id in learners {
         let dial = world.links.remove(id).unwrap().0;

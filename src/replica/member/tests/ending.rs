@@ -36,8 +36,8 @@ impl World {
     }
 }
 
-/// If any learner is an Apache server, the leader must not split a session close into several transactions. If that
-/// Apache server became leader, it would keep the partly closed session alive.
+/// The leader must close a session in a single transaction if any learner is an Apache server. That server could become
+/// leader between two steps of a split close. It would then keep the partly closed session alive.
 #[test]
 fn a_large_session_close_is_split_into_steps_unless_there_are_apache_learners() {
     for are_apaches in [false, true] {
@@ -103,8 +103,9 @@ fn an_expired_session_is_disconnected_before_its_ephemerals_are_deleted() {
 /// The epoch runs out of zxids while a session is being closed, so the leader steps down.
 #[test]
 fn the_next_leader_completes_a_multi_step_session_close() {
-    // Creating the session and its ephemerals takes eight transactions, and closing the session takes five. With a
-    // limit of 8 to 13 transactions per epoch, each step of the close is interrupted in some run.
+    // Creating the session and its ephemerals takes eight transactions, and closing the session takes five more. Each
+    // run lets the epoch end after a different number of transactions, from 8 to 13. Together, the runs interrupt the
+    // close at each of its steps.
     for epoch_txns_max in 8..=13 {
         for asks in [false, true] {
             let mut world = World::with_steps(epoch_txns_max);

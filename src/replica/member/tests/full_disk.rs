@@ -163,8 +163,9 @@ fn a_stalled_request_is_rejected_if_its_session_moved_while_it_waited() {
     assert!(world.servers[&3].core().pipeline().view().znode("/left-behind").is_none());
 }
 
-/// A learner that is out of memory cannot reject committed writes. To avoid a crash, it leaves the ensemble. It must
-/// rejoin later, because only the leader's transactions can delete znodes and free its memory.
+/// A learner that runs out of memory leaves the ensemble, and rejoins later. It has to leave because it cannot reject
+/// committed writes, and applying more of them could crash it. It has to rejoin because only transactions from the
+/// leader can delete znodes and so free its memory.
 #[test]
 fn a_follower_without_memory_leaves_and_comes_back() {
     let mut world = led();

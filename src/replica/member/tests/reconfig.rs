@@ -115,8 +115,8 @@ fn a_follower_answers_a_second_reconfig_only_after_its_own_confirmation() {
             world.run(100);
         }
     }
-    // Server 1 now receives the commit of the second configuration, and the leader's confirmation that a quorum has
-    // saved the first.
+    // Server 1 now receives two messages from the leader. One commits the second configuration. The other confirms that
+    // a quorum has saved the first configuration.
     world.paused = BTreeSet::from([3]);
     world.run(100);
     assert!(world.membership(1).to_text().contains("server.9=h2"));

@@ -92,9 +92,9 @@ fn closing_a_session_through_its_old_server_closes_its_current_connection() {
     }
 }
 
-/// After a session has moved to another server, its old connection to the first server may still be open. That
-/// connection must be closed as soon as the session ends or returns to the first server. The client on the old
-/// connection may believe that it still holds its locks, and may send nothing for a long time.
+/// A session moves to a second server, while its old connection to the first server stays open. The first server must
+/// close that connection as soon as the session ends or moves back. It cannot wait for the next request, because the
+/// client may stay silent for a long time. Meanwhile the client would believe that it still holds its locks.
 #[test]
 fn the_old_connection_is_closed_when_its_session_ends_or_moves_back() {
     for role in ["participant", "observer"] {
@@ -164,9 +164,9 @@ fn a_closed_local_session_still_receives_responses_to_earlier_requests() {
     assert!(matches!(kinds[..], [ReplyKind::Answer(_), ReplyKind::Last(_)]), "{kinds:?}");
 }
 
-/// While a leader has no lease, its shards answer no client, so clients cannot keep their sessions alive. An Apache
-/// leader would keep answering during that time, and no session would expire. Sessions must survive on this server too,
-/// so time without a lease must not count towards their timeout.
+/// Time in which the leader has no lease must not count towards session timeouts. Without a lease, the leader answers
+/// no requests, so its clients cannot keep their sessions alive. An Apache leader would keep answering, so those
+/// sessions would survive there. They must survive on this server too.
 #[test]
 fn time_without_a_lease_does_not_count_against_sessions() {
     let mut world = World::new();
@@ -178,8 +178,9 @@ fn time_without_a_lease_does_not_count_against_sessions() {
     world.run(8_500);
     assert!(world.servers[&3].serves_until() < world.now().instant && is_live(&world));
     world.paused.clear();
-    // The session had 3 s left when the lease expired. The leader extends the session's deadline by the time without a
-    // lease, rounded down to whole ticks. Despite this rounding, the session now has more than 1 s left.
+    // The session had 3 s left when the lease expired. When the leader regains its lease, it adds the time without a
+    // lease to the session's deadline. It rounds that time down to whole ticks, so less than 3 s may remain. But more
+    // than 1 s must remain.
     world.run(1_000);
     assert!(world.standings()[2] == Standing::Leading && is_live(&world), "the client has time to reconnect");
     world.run(6_000);

@@ -205,7 +205,8 @@ fn a_connected_member_cannot_be_replaced_from_another_address() {
         world.has_addresses = has_addresses;
         assert_eq!(world.call(999, ELSEWHERE, 1), LearnerRank::Stranger, "closed");
         assert_eq!(world.standings()[0], Standing::Following);
-        // The member moves to another machine. Its old connection stays open but goes silent, so it can be replaced.
+        // Now the follower really moves to another machine. Its old connection stays open but goes silent, so the
+        // leader lets the new connection replace it.
         world.up.remove(&1);
         world.run(2_500);
         assert_eq!(world.call(999, ELSEWHERE, 1), LearnerRank::Voter);

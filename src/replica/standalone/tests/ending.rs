@@ -27,8 +27,8 @@ fn with_session(session: SessionId, timeout_ms: i32) -> Replica {
     replica_of(Pipeline::new(options, tree, sessions, Zxid(5)))
 }
 
-/// Runs the replica until it sends a batch to the log, then tells the replica that the batch is durable. Returns the
-/// messages that the replica sent to the shards before it sent the batch.
+/// Runs the replica until it submits one batch to the log, then reports that batch as durable. Returns the messages
+/// that went to the shards before the batch was submitted.
 fn step(replica: &mut Replica, now: Now) -> Vec<ToShard> {
     let mut told = Vec::new();
     replica.settle(now);

@@ -32,8 +32,9 @@ pub enum ReadError {
     /// sessions no longer exist.
     #[error("the data has {0} TTL znodes, which would be deleted because extendedTypesEnabled is not set")]
     TtlDisabled(usize),
-    /// On an ensemble member, the tree's digest never matched a digest in the log. There is thus no earlier state that
-    /// is known to be correct, and later transactions from the leader cannot repair the tree.
+    /// The data belongs to an ensemble member, and its tree failed every digest check during the replay of the log. So
+    /// there is no earlier state that is known to be correct and could be used instead. The leader would not repair the
+    /// tree either, because it sends only the transactions that the member lacks.
     #[error("the tree matches no digest in the log: this member may have diverged from its ensemble")]
     Diverged {
         /// The zxid of the last transaction.

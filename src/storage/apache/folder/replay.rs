@@ -49,22 +49,23 @@ pub(super) struct Replay {
     pub(super) digests: Digests,
     /// The last zxid before the first gap in the log's zxids.
     pub(super) gap: Option<Zxid>,
-    /// The zxid of a newer snapshot that was skipped because it is damaged. The field is cleared when the replay
-    /// applies the transaction with that zxid. That transaction shows that the log can replace the skipped snapshot.
+    /// The zxid of a damaged snapshot, if the replay had to start from an older snapshot instead. The replay clears
+    /// this field when it applies the transaction with that zxid. The log is then known to contain the changes that
+    /// were in the damaged snapshot.
     pub(super) awaited: Option<Zxid>,
     damage: Damage,
     /// Whether the replay has stopped applying records. All further records are dropped.
     is_cut: bool,
-    /// A corrupted record that may be harmless. If the next valid record leaves no gap in the zxids, nothing was lost:
-    /// the corrupted record was a torn write, or the snapshot already contains its transaction.
+    /// A corrupted record that may be harmless. It is harmless if the next valid record leaves no gap in the zxids. In
+    /// that case, either the corrupted record was a torn write, or the snapshot already contains its transaction.
     suspect: Option<Suspect>,
 }
 
 /// A corrupted record that may turn out to be harmless. See [`Replay::suspect`].
 struct Suspect {
     damage: StorageError,
-    /// Whether the record is incomplete and the last in its file. Such a record is normal if the server was killed
-    /// during the write. After it, the log may continue in a new epoch.
+    /// Whether this is a torn write: an incomplete record at the end of its file. That is normal if the server was
+    /// killed while writing. The log may then continue in a new epoch, in a later file.
     is_torn: bool,
 }
 
@@ -174,8 +175,8 @@ impl Replay {
         Ok(())
     }
 
-    /// Applies a record and returns its zxid. A record that the state already includes is skipped. A record is dropped
-    /// if it is damaged, or if it lies after the point where the replay stops.
+    /// Applies a record and returns its zxid. Skips a record that is already part of the state. Drops a record that is
+    /// damaged, or that comes after the point where the replay stops.
     fn record(&mut self, name: &str, record: LogRecord<'_>) -> Result<Zxid, ReadError> {
         let last = self.last();
         let undecodable = |error| {

@@ -168,8 +168,9 @@ fn a_damaged_snapshot_is_refused_and_a_missing_one_too() {
         assert!(found.is_err(), "byte {place} of {len}");
         let mut cut = files.clone();
         cut.get_mut("snapshot.5").expect("it is there").truncate(place);
-        // A truncated digest trailer is ignored, unless exactly 21 bytes of it remain. Those bytes are misread as a
-        // last-zxid trailer.
+        // The digest trailer is optional, so a file that is cut inside it is still valid. The exception is a cut that
+        // leaves exactly 21 bytes of it. That is the length of the other optional trailer, which holds the last zxid.
+        // The reader mistakes the bytes for that trailer and rejects the file.
         let is_whole = place >= len - DIGEST_PART_LEN && place != len - DIGEST_PART_LEN + 21;
         assert_eq!(read_files(&cut, Damage::Refuse).is_ok(), is_whole, "cut at {place} of {len}");
     }

@@ -38,8 +38,8 @@ fn a_purged_file_is_durably_renamed_and_then_freed_in_pieces() {
     assert!(!disk.files().contains_key(&purged));
 }
 
-/// While a frame is being written, the log thread calls `step` in a loop without waiting. So the pause between the
-/// stages of a purge must be measured by the clock, not by counting those calls.
+/// A purge must use the clock to time the pauses between its stages. Counting calls to `step` would not work, because
+/// the log thread calls it nonstop while a frame is being written.
 #[test]
 fn purge_steps_are_paced_and_keep_up_with_a_log_that_is_never_idle() {
     for (writes_at_once, records, frame_micros) in
@@ -149,9 +149,10 @@ fn a_busy_log_interleaves_snapshot_slices_with_frames() {
     assert!(worst <= 2, "{worst} slices between two frames");
 }
 
-/// A log sync also waits for snapshot data in the device's cache, so the snapshot pauses between slices. The snapshot
-/// does not pause if no client is writing, or if the log grows too fast. It also does not pause on a full disk, because
-/// writes then wait for the purge that follows the snapshot.
+/// A snapshot pauses between slices, because its data in the device's cache slows down log syncs.
+///
+/// The snapshot does not pause if no client is writing, or if the log grows too fast. It also does not pause on a full
+/// disk, because writes then wait for the purge that follows the snapshot.
 #[test]
 fn a_snapshot_pauses_between_slices_while_clients_write() {
     for (records, is_full, has_rest) in [(1, false, true), (0, false, false), (300, false, false), (1, true, false)] {
@@ -197,8 +198,9 @@ fn a_snapshot_pauses_between_slices_while_clients_write() {
     }
 }
 
-/// While a snapshot holds its version of the tree, data that clients overwrite stays in memory. So the core releases
-/// that version before it verifies the snapshot file, because verification may take as long as writing.
+/// The log core releases a snapshot's version of the tree before it verifies the snapshot file. As long as that version
+/// is held, the old data that clients overwrite cannot be freed. Verification may take as long as writing the file, so
+/// an early release saves memory.
 #[test]
 fn a_snapshot_releases_its_tree_version_before_verification() {
     struct Held {
@@ -233,9 +235,9 @@ fn a_snapshot_releases_its_tree_version_before_verification() {
     assert!(checked > 0, "the snapshot was not read back: {:?}", rig.disk.history());
 }
 
-/// If the disk blocks during durable writes, each frame is already complete when `submit` returns. Under load, the next
-/// batch is queued by that time, so the log core never waits for a completion. Background work must still run between
-/// the frames.
+/// Background work must run between log frames, even if the log core is never idle. In this test, the disk blocks
+/// during durable writes, so a frame is already written when `submit` returns. Under load, the next batch is queued by
+/// then. The log core therefore never waits for a write to complete.
 #[test]
 fn background_work_progresses_under_constant_load_with_blocking_writes() {
     let mut rig = Rig::new(Options { segment_len: 8 << 20, ..options() });
@@ -273,8 +275,9 @@ fn background_work_progresses_under_constant_load_with_blocking_writes() {
     assert!(slices <= Some(2), "{slices:?} operations between two frames");
 }
 
-/// With `forceSync=no` and constant load, the synced position always lags behind the written one. So a snapshot must
-/// wait only until the log is synced up to the snapshot's zxid.
+/// A snapshot is published once the log is synced up to the snapshot's zxid. It must not wait for the whole log to be
+/// synced. With `forceSync=no` and constant load, that wait would never end, because the syncs always lag behind the
+/// writes.
 #[test]
 fn without_syncs_a_snapshot_is_published_under_load() {
     let mut rig = Rig::new(Options { force_sync: false, segment_len: 32 << 20, ..options() });

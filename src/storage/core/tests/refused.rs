@@ -1,4 +1,5 @@
-//! Tests frame writes that run out of space on a copy-on-write file system, although their blocks are preallocated.
+//! Tests of log writes that fail because the disk is full. On a copy-on-write file system, this can happen even if the
+//! blocks are preallocated.
 
 use super::*;
 
@@ -92,8 +93,9 @@ fn a_server_shuts_down_cleanly_while_a_frame_waits_for_disk_space() {
     check_images(&rig);
 }
 
-/// To free disk space, the log core removes two kinds of files that it normally keeps. The first kind holds the old
-/// state, which a leader's snapshot has replaced. The second kind holds old log records that other servers may need.
+/// When a write needs disk space, the log core deletes two kinds of files that it normally keeps. The first kind holds
+/// the old state, which a leader's snapshot has replaced. The second kind is old log segments that other servers may
+/// still need.
 #[test]
 fn kept_files_are_removed_while_a_frame_waits_for_disk_space() {
     let mut rig = Rig::new(Options { snapshots_retained: 1, ..options() });

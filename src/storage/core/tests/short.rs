@@ -40,7 +40,8 @@ fn fill(rig: &mut Rig) -> u32 {
     let mut batches = 0;
     loop {
         tick(rig);
-        // Stop when the granted space may be too small for another batch of 3 records, which costs less than 8 KiB.
+        // Stop when the next batch might not fit into the space that the log core has granted. A batch of 3 records
+        // needs less than 8 KiB.
         if rig.cost + (8 << 10) > rig.room().0 {
             assert!(rig.room().1, "space is available but was not granted");
             return batches;

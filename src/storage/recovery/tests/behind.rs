@@ -106,7 +106,7 @@ fn member() -> Options {
     Options { is_member: true, ..Options::default() }
 }
 
-/// The epochs of a member whose last record is from epoch 0. The member has joined a leader since it wrote that record.
+/// The epochs of a member that wrote its last record in epoch 0, and later joined the leader of a newer epoch.
 const JOINED: Epochs = Epochs { accepted: Epoch(3), current: Epoch(2), in_doubt: false, history: HistoryId::UNKNOWN };
 
 fn after_joining(mut disk: SimDisk) -> SimDisk {
@@ -114,9 +114,9 @@ fn after_joining(mut disk: SimDisk) -> SimDisk {
     disk
 }
 
-/// A member that has lost the end of its log may have lost acknowledged writes. So no election may count its vote, and
-/// the member must not claim to have the history of its newest epoch. Both rules hold even if the power fails at any
-/// point during the repair of the log.
+/// A member that has lost the end of its log may have lost acknowledged writes. Recovery must therefore mark it as in
+/// doubt, so that elections do not count its vote. Recovery must also lower the member's current epoch to the epoch of
+/// the remaining data. Both changes must survive a power failure at any point during the repair of the log.
 #[test]
 fn a_member_that_has_lost_records_is_in_doubt_and_falls_back_to_the_epoch_of_its_data() {
     let states = history();
@@ -153,7 +153,8 @@ fn a_member_with_its_whole_log_keeps_its_epochs() {
     }
 }
 
-/// A lost log before the first snapshot leaves only the epoch files. So does an import that fails.
+/// A member can be left with nothing but its epoch files. This happens if it loses its log before it has taken a
+/// snapshot, or if an import fails.
 #[test]
 fn a_member_with_epochs_but_no_data_starts_as_an_empty_member() {
     let mut disk = after_joining(SimDisk::new(1));

@@ -1,6 +1,6 @@
-//! Tests of map iterators that release the nodes that they have already visited. While such an iterator is in use, the
-//! writer edits the map, creates versions, rewinds and frees nodes. Test builds overwrite freed memory, so a use after
-//! free shows as a wrong checksum.
+//! Tests of iterators that release the parts of a map that they have already visited. During the iteration, the writer
+//! edits the map, creates versions, rewinds to earlier versions and frees nodes. Test builds overwrite freed memory, so
+//! a use after free causes a wrong checksum.
 
 use super::*;
 

@@ -67,8 +67,8 @@ fn commits_during_catch_up_are_sent_from_the_log_then_from_memory_then_live() {
 #[test]
 fn only_durable_records_are_read_from_the_log() {
     let (mut leader, mut history) = sending_snapshot();
-    // Mark five proposals as committed. This simulates followers that acknowledge proposals which are not yet durable
-    // on the leader.
+    // Commit five proposals directly, as if the followers had acknowledged them. None of them is durable on the leader
+    // yet.
     let zxids: Vec<_> = (1..=5).map(|counter| propose(&mut leader, counter)).collect();
     for zxid in &zxids {
         history.push(*zxid, record((*zxid, 1)));
@@ -141,7 +141,8 @@ fn a_learner_does_not_time_out_while_it_installs_a_snapshot() {
     assert!(is_closed(&actions(&mut leader), B, "AwaitNewLeaderAck"));
 }
 
-/// Pings alone must not keep a link open, because any peer that reaches the port can request a snapshot and send pings.
+/// A learner that sends pings but never reads its snapshot must time out. Otherwise any peer that reaches the quorum
+/// port could request a snapshot and keep the link open forever.
 #[test]
 fn a_learner_that_reads_nothing_times_out_despite_its_pings() {
     let (mut leader, history) = sending_snapshot();
@@ -161,8 +162,9 @@ fn a_catching_up_learner_may_only_send_pings() {
     assert_eq!(leader.log_needed(), None);
 }
 
-/// A small snapshot fits into the kernel's buffers, so it counts as sent even if the joining server reads nothing. The
-/// leader must not queue new proposals and commits for such a server.
+/// The leader must not queue new proposals and commits for a joining non-member until that server acknowledges
+/// NEWLEADER. Having sent the snapshot does not prove that the server is reading. A small snapshot fits into the
+/// kernel's buffers, so sending it succeeds even if the server reads nothing.
 #[test]
 fn a_joining_server_is_sent_nothing_between_new_leader_and_its_ack() {
     let (mut leader, mut history) = (established(), short_history());

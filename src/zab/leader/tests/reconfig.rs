@@ -121,9 +121,9 @@ fn a_voter_that_connects_as_an_observer_does_not_count() {
     assert_eq!(leader.phase(), LeaderPhase::CollectingEpochs);
 }
 
-/// The data was wiped but the configuration files were kept. A configuration's version is a zxid, so it still contains
-/// an epoch from before the wipe. The leader must choose a higher epoch. Otherwise every new configuration would get a
-/// lower version than the existing one, and would be ignored.
+/// The leader must choose an epoch above the one in the configuration's version, which is a zxid. This matters when an
+/// operator wipes the data but keeps the configuration files. The version then still holds a high epoch from before the
+/// wipe. With a lower epoch, every new configuration would look older than the existing one, and would be ignored.
 #[test]
 fn the_new_epoch_exceeds_the_epoch_of_the_newest_configuration() {
     for (version, epoch) in [("900000003", 10), ("300000003", 5), ("7ffffffd00000000", 5), ("-5", 5)] {
@@ -182,7 +182,8 @@ fn a_reconfiguration_needs_both_quorums_and_earlier_proposals_only_the_old_one()
     let made = reconfigure(&mut leader, "server.1=a:1:2\nserver.4=d:1:2\nserver.5=e:1:2", 2);
     propose(&mut leader, 3);
     actions(&mut leader);
-    // Servers 1, 2 and 3 are the whole old configuration, but server 1 alone is not a quorum of the new one.
+    // Only proposal 1 commits. Servers 1, 2 and 3 acknowledge, and they are a quorum of the old configuration. The
+    // later proposals also need a quorum of the new configuration, where only server 1 has acknowledged.
     let caused = all_acknowledge(&mut leader, &[A, B], 3);
     assert_eq!(caused.last(), Some(&committed(1)));
     assert_eq!(kinds(&caused, A), [PacketType::COMMIT]);
@@ -251,8 +252,8 @@ fn after_a_reconfiguration_the_new_quorum_is_enough() {
     assert_eq!(all_acknowledge(&mut leader, &[A], 2).last(), Some(&committed(2)));
 }
 
-/// The client's `reconfig` succeeds only after a quorum has saved the configuration. A successful response guarantees
-/// that the new members can start without the old members.
+/// A `reconfig` must not succeed until a quorum has saved the new configuration. The reason is that success is a
+/// promise to the client: the new members can now start without the old ones.
 #[test]
 fn a_reconfiguration_is_saved_when_a_quorum_has_answered_a_later_ping() {
     let mut leader = leading();
@@ -269,8 +270,8 @@ fn a_reconfiguration_is_saved_when_a_quorum_has_answered_a_later_ping() {
     assert_eq!(pong(&mut leader, B), [], "Saved is reported only once");
 }
 
-/// The leader must not count itself among the servers that have saved a new configuration while it is still writing its
-/// own configuration files. Seed 1482 of the simulator found this bug.
+/// The leader counts the servers that have saved a new configuration. It must not count itself until it has finished
+/// writing its own configuration files. Seed 1482 of the simulator found this bug.
 #[test]
 fn a_learner_that_asks_whether_a_reconfiguration_is_saved_waits_for_the_leaders_own_files() {
     let mut leader = leading();
@@ -328,8 +329,8 @@ fn a_removed_leader_steps_down_even_if_learners_stay_connected() {
     assert!(now.since(NOW) <= limit, "expected a step-down soon after syncLimit, took {:?}", now.since(NOW));
 }
 
-/// Strimzi issue 8675: a leader that fails to recognize itself in a new configuration never commits again. So when the
-/// leader looks for its own entry, it compares the host names as text and does not resolve them.
+/// The leader must recognize its own entry in a new configuration, or it never commits again (Strimzi issue 8675). It
+/// therefore compares host names as text, so that the result does not depend on name resolution.
 #[test]
 fn strimzi8675_a_leader_keeps_leading_if_it_stays_a_voter_at_the_same_quorum_address() {
     for (text, designated) in [
@@ -399,8 +400,9 @@ fn a_second_concurrent_reconfiguration_panics() {
     reconfigure(&mut leader, "server.1=a:1:2", 2);
 }
 
-/// The leader must close the joining server's link. Otherwise that server would receive the reconfiguration as
-/// committed history, and would never activate it.
+/// A reconfiguration commits while a joining server is still synchronizing. The leader must then close that server's
+/// link. Otherwise the server would later receive the reconfiguration as an ordinary committed record. It would never
+/// activate the new configuration.
 #[test]
 fn a_joining_server_that_has_not_acknowledged_new_leader_connects_again_after_a_reconfiguration() {
     let mut leader = leading();

@@ -121,8 +121,8 @@ fn data_inside_a_bad_record_is_never_applied() {
     let found = history.append(&outer[..outer.len() - 50]).found(Damage::Refuse);
     assert_eq!(found.transactions, 2);
     assert_eq!(found.warnings, [format!("log.100000001: dropped an incomplete record at offset {start}")]);
-    // Also corrupt the record's length. The reader cannot tell where the record ends, so the member loses its right to
-    // vote.
+    // Now also corrupt the record's length, so that the reader cannot tell where the record ends. Transactions after it
+    // may then be missing, so an ensemble member with this log may no longer vote.
     history.files.get_mut("log.100000001").expect("a log")[start + 8] = 0xff;
     assert_eq!(history.as_member(), (zxid(1, 2), false));
 }
