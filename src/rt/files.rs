@@ -1,4 +1,4 @@
-//! Blocking helpers that create, list, open and remove files. The log and its snapshots do not use them.
+//! Blocking helpers that create, list, open and remove files. The admin commands `snapshot` and `restore` use them.
 //!
 //! Never call these functions on an executor, because they would stall its other tasks.
 
