@@ -1,7 +1,7 @@
 //! Four-letter commands, such as `ruok`. A client sends one as the first four bytes of a connection, where the server
 //! otherwise expects the length of a connect request.
 //!
-//! Sources: `FourLetterCommands` (names, codes, whitelist), `NIOServerCnxn.checkFourLetterWord`.
+//! Sources: Apache's `FourLetterCommands` (names, codes, whitelist) and `NIOServerCnxn.checkFourLetterWord`.
 
 use std::collections::BTreeSet;
 

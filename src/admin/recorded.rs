@@ -1,4 +1,4 @@
-//! The measurements that `srst` resets.
+//! Combines the counters and latencies of all threads over one period. The four-letter command `srst` resets them.
 
 use super::figures::Figures;
 use super::keyed::Keyed;

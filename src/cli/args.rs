@@ -1,4 +1,4 @@
-//! The command line.
+//! Defines the subcommands, flags and help texts of `zoo-server`.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! `zoo-server dashboard`: prints files for Grafana and Prometheus.
+//! `zoo-server dashboard`: prints a Grafana dashboard or Prometheus alert rules.
 
 use std::io::{self, Write};
 use std::process::ExitCode;

@@ -81,7 +81,7 @@ impl Restorer for Supervisor {
             .map_err(|error| format!("Restore failed, the data is unchanged: {error}"))?;
         tracing::warn!(
             target: "server",
-            "admin command `restore` uploaded a snapshot, stopping the server to replace its data with that snapshot"
+            "received admin command `restore`, restarting to replace this server's data with the uploaded snapshot"
         );
         let (reply, result) = mpsc::channel();
         let mut state = self.state();

@@ -62,8 +62,9 @@ pub(super) fn before_start(config: &Config, options: &Options) -> Result<(), Fai
             note_use(config);
             tracing::warn!(
                 target: "import",
-                "both {FOLDER} and Apache's {APACHE_FOLDER} have changed, using the newer {FOLDER}. It may lack writes \
-                 that Apache acknowledged, so this server does not vote until it has synchronized with the leader"
+                "this server's data folder {FOLDER} and Apache's {APACHE_FOLDER} have both changed. Using {FOLDER}, \
+                 which is newer but may lack writes that Apache acknowledged. This server will not vote until it has \
+                 synchronized with the leader"
             );
             Ok(())
         }
@@ -84,8 +85,8 @@ fn note_use(config: &Config) {
         tracing::warn!(
             target: "import",
             file = %file.display(), %error,
-            "cannot write the marker file for data folder {FOLDER}; if that folder is lost, the next start may import \
-             outdated data from Apache's {APACHE_FOLDER}"
+            "cannot create a marker file in dataDir; without it, this server may import outdated data from Apache's \
+             {APACHE_FOLDER} if its own data folder {FOLDER} is ever lost. Fix the error before the next restart"
         );
     }
 }
@@ -253,8 +254,8 @@ fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option
             tracing::warn!(
                 target: "import",
                 folder = %own.display(), %error,
-                "cannot restrict folder permissions to match Apache's {APACHE_FOLDER}; other users may be able to read \
-                 the data"
+                "cannot restrict access to this server's data folder; other users may be able to read the imported \
+                 data. Give the folder the same permissions as Apache's {APACHE_FOLDER} folder"
             );
         }
     }
@@ -288,10 +289,14 @@ fn read(
         found.doubts.push(format!("{} does not exist. Is dataLogDir mounted?", folders.logs.display()));
     }
     for warning in &found.warnings {
-        tracing::warn!(target: "import", problem = %warning, "skipped damaged data in {APACHE_FOLDER}");
+        tracing::warn!(
+            target: "import",
+            problem = %warning,
+            "skipped an incomplete log record or a damaged snapshot in Apache's {APACHE_FOLDER}, continuing the import"
+        );
     }
     if let count @ 1.. = found.deleted_ephemerals {
-        tracing::warn!(target: "import", count, "deleted ephemerals whose session no longer exists");
+        tracing::warn!(target: "import", count, "not importing ephemeral znodes whose session no longer exists");
     }
     for doubt in &found.doubts {
         tracing::error!(
@@ -364,7 +369,11 @@ pub(super) fn finish_setting_aside(config: &Config) -> Result<(), Failure> {
             // Remove the `SET_ASIDE` marker file. Otherwise, if the operator moves this folder back, the next start
             // would rename the folder again.
             let _ = fs::remove_file(target.join(SET_ASIDE));
-            tracing::info!(target: "import", folder = %target.display(), "renamed outdated data folder");
+            tracing::info!(
+                target: "import",
+                backup = %target.display(),
+                "moved this server's previous data to a backup folder before the import"
+            );
         }
         fs::create_dir_all(&source).map_err(|error| folder_failed("creating the folder", &source, &error))?;
     }
@@ -482,7 +491,8 @@ fn give_to_owners(config: &Config) {
                 tracing::warn!(
                     target: "import",
                     path = %path.display(), %error,
-                    "cannot change file owner from root; the server's user may be unable to open the file"
+                    "chown failed, so the server may be unable to open this path; chown it to the user that runs the \
+                     server"
                 );
             }
         }

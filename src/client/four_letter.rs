@@ -1,4 +1,4 @@
-//! Four-letter commands, which need no session.
+//! Sends a four-letter command, such as `mntr`, to a server and returns its output. These commands need no session.
 
 use std::io::{self, Read, Write};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The callers' side of a client: submitting requests, waiting for responses and closing the session.
+//! The `Client` handle, through which an application submits requests, waits for responses and closes the session.
 
 use std::fmt;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};

@@ -1,4 +1,4 @@
-//! Operations on single znodes, watches and the ensemble.
+//! The client's methods that read and write single znodes, manage watches and reconfigure the ensemble.
 
 use super::error::{Error, ErrorKind};
 use super::event::{Event, Watch, WatchEvent};

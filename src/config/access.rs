@@ -1,4 +1,4 @@
-//! Which clients must authenticate, and how ACLs are checked.
+//! Reads the settings for access control: which clients must authenticate, and how ACLs are checked.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,6 @@
 //! Reads the audit log's settings.
 //!
-//! Sources: `ZKAuditProvider`, and the properties in Apache's `conf/logback.xml`.
+//! Sources: Apache's `ZKAuditProvider`, and the properties in Apache's `conf/logback.xml`.
 
 use std::path::Path;
 

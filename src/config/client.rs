@@ -1,4 +1,4 @@
-//! The client port, and limits for client connections and their requests.
+//! Reads the settings for the client port, and the limits for client connections and their requests.
 
 use super::error::{ConfigError, Location};
 use super::listen::Listen;

@@ -197,8 +197,8 @@ pub fn expect_log(data_dir: &Path, data_log_dir: &Path) {
         tracing::warn!(
             target: "storage",
             file = %expected.display(), %error,
-            "cannot write the marker file that records that a log exists; if dataLogDir is unmounted later, the server \
-             may start without its log"
+            "cannot create a marker file in dataDir; without it, this server may not notice at startup that its \
+             transaction log is missing (unmounted dataLogDir). Fix the error before the next restart"
         );
     }
 }

@@ -196,8 +196,8 @@ impl DynamicFiles {
                     tracing::warn!(
                         target: "ensemble",
                         file = %file.display(), %error,
-                        "cannot remove the file of an outdated proposed configuration; delete it, or the next start \
-                         may load it"
+                        "cannot remove an outdated reconfig file; the server may load it at the next start. Delete \
+                         the file manually"
                     );
                 }
                 _ => {}
@@ -225,7 +225,8 @@ impl DynamicFiles {
             tracing::warn!(
                 target: "ensemble",
                 file = %copy.display(), reason,
-                "cannot save the ensemble's configuration next to zoo.cfg, saved it in dataDir; the next start uses it"
+                "cannot save the dynamic configuration next to zoo.cfg, saved it in dataDir instead; the server will \
+                 read it from there on restart"
             );
         } else if self.static_file.as_deref().is_some_and(Path::is_symlink)
             && let Err(error) = write(&copy, format!("{text}{}", self.comments).as_bytes())
@@ -233,8 +234,8 @@ impl DynamicFiles {
             tracing::warn!(
                 target: "ensemble",
                 %error,
-                "cannot copy the ensemble's configuration to dataDir. The only copy is in the target folder of the \
-                 zoo.cfg symlink, and will be lost if that folder is replaced"
+                "cannot back up the dynamic configuration file to dataDir. zoo.cfg is a symlink, and the only copy \
+                 is next to its target; do not replace the target's folder"
             );
         }
         let is_beside = self.static_file.as_ref() == Some(&self.in_data_dir);

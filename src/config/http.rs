@@ -1,4 +1,4 @@
-//! The HTTP ports: the admin server and the Prometheus endpoint.
+//! Reads the settings of the HTTP ports: the admin server and the Prometheus endpoint.
 //!
 //! The settings follow Apache's `AdminServerFactory`, `JettyAdminServer` and `PrometheusMetricsProvider`.
 

@@ -1,4 +1,4 @@
-//! Every key of Apache's server, and its effect in this server.
+//! Lists every configuration key of Apache ZooKeeper, and whether this server applies or ignores it.
 //!
 //! Keys are looked up without the `zookeeper.` prefix. The list has the keys in Apache's administrator's guide, plus
 //! the other properties that Apache's code reads (3.9 and master). Any other key is unknown both to Apache's server and

@@ -1,4 +1,4 @@
-//! Session timeouts and passwords.
+//! Reads the settings for session timeouts and session passwords.
 
 use super::error::{ConfigError, ErrorKind};
 use super::settings::Settings;

@@ -1,4 +1,4 @@
-//! The data folders, the durability of the log, and when snapshots are taken and purged.
+//! Storage settings: the data folders, the durability of the log, and when snapshots are taken and purged.
 
 use std::path::PathBuf;
 

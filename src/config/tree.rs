@@ -1,4 +1,4 @@
-//! Optional features of the data tree: TTL znodes, containers, quotas and the digest.
+//! Reads the settings for optional features of the data tree: TTL znodes, containers, quotas and the digest.
 
 use super::error::ConfigError;
 use super::settings::Settings;

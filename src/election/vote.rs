@@ -1,4 +1,6 @@
-//! Votes, their order and their equality. Sources: `Vote`, `FastLeaderElection.totalOrderPredicate`.
+//! A vote in a leader election, and the rules for which of two votes is better and whether they agree.
+//!
+//! Sources: Apache's `Vote` and `FastLeaderElection.totalOrderPredicate`.
 
 use crate::ids::{ServerId, Zxid};
 use crate::quorum::Membership;

@@ -1,4 +1,4 @@
-//! The state that all handlers share.
+//! The state that all HTTP handlers share, and their rate-limited queries for the server's status.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Requests and responses, as the handlers see them.
+//! The request and response types that the HTTP handlers share, with helpers to read requests and build responses.
 
 use std::borrow::Cow;
 use std::fmt;

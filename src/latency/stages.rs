@@ -1,4 +1,5 @@
-//! The stages of a request and the milestones of a transaction. The `latency` module documentation defines them.
+//! Latency histograms for the processing steps of a request (*stages*) and of a transaction (*milestones*). The
+//! `latency` module documentation defines these steps.
 
 use std::time::Duration;
 

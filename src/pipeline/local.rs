@@ -1,8 +1,8 @@
-//! Sessions that are never replicated, or are not replicated yet:
+//! Manages the sessions that exist only on this server, either permanently or until they are replicated:
 //! - local sessions and their upgrade (Apache's `UpgradeableSessionTracker`,
 //!   `QuorumZooKeeperServer.checkUpgradeSession`);
 //! - sessions that a learner has requested from the leader;
-//! - sessions of a read-only server (`ReadOnlyZooKeeperServer`).
+//! - sessions of a read-only server (Apache's `ReadOnlyZooKeeperServer`).
 //!
 //! A local session exists on one server only, and no transaction creates or closes it. Only a global session can own
 //! ephemerals. So if upgrades are enabled, a request that creates an ephemeral first upgrades the local session to a

@@ -3,7 +3,7 @@
 //! The syntax is
 //! `host:quorumPort:electionPort[:participant|observer][|host2:...][;[clientHost:]clientPort][;[host:]securePort]`.
 //! IPv6 hosts are written in brackets. A host name is resolved only when a connection is made, because its address may
-//! change. Sources: `QuorumPeer.QuorumServer`, `ConfigUtils.getHostAndPort`.
+//! change. Sources: Apache's `QuorumPeer.QuorumServer` and `ConfigUtils.getHostAndPort`.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};

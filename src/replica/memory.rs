@@ -1,3 +1,5 @@
+//! Tracks the process's memory use and protects the server from running out of memory.
+//!
 //! While memory is low, the server refuses writes that add data, as it does when its disk is full. Without this limit,
 //! an allocation would eventually fail, or the kernel would kill the process. The server still accepts deletes, session
 //! closes and reads.

@@ -137,7 +137,8 @@ impl Doorman {
             tracing::warn!(
                 target: "client",
                 new_address = %place, kind = if is_secure { "TLS" } else { "plaintext" },
-                "ignoring a client port from the ensemble's configuration: zoo.cfg does not enable this kind of port"
+                "ignoring a new client port in the dynamic configuration: a reconfiguration can move this server's \
+                 plaintext or TLS port, but cannot add one"
             );
             return Ok(());
         };

@@ -78,7 +78,7 @@ impl HangWatch {
         tracing::warn!(
             target: "storage",
             elapsed_ms = lasts.as_millis() as u64,
-            "a disk operation has not finished, writes are waiting: the disk hangs or is overloaded"
+            "a disk operation has not finished yet and is blocking writes; check for a hung or overloaded disk"
         );
         self.note_slow(Instant(since)..now)
     }
@@ -158,7 +158,7 @@ impl SlowOperations {
                 took_ms = span.end.since(span.start).as_millis() as u64,
                 threshold_ms = self.threshold.as_millis() as u64,
                 suppressed_warnings = unsaid,
-                "creating a log segment, saving an epoch or updating the log directory took longer than \
+                "slow disk: a file operation, such as creating or renaming a file, took longer than \
                  fsync.warningthresholdms; writes may have been delayed"
             );
         }

@@ -1,4 +1,5 @@
-//! Read access to a running server for the operator interfaces, which run on other threads.
+//! Lets the operator interfaces (admin commands, metrics, health checks and web console) query a running server from
+//! other threads.
 
 mod console;
 

@@ -135,7 +135,9 @@ fn send_state(folder: &Path, mut state: SnapWriter, pieces: &Sender<Piece>) {
         Err(Ended::Failed(error)) => {
             tracing::warn!(
                 target: "ensemble",
-                %error, "could not read the buffered snapshot for a learner, closing its connection; it will reconnect"
+                %error,
+                "cannot read a temporary snapshot file to sync a learner, closing connection; the learner will \
+                 reconnect"
             );
         }
     }
@@ -156,7 +158,7 @@ fn send_log(folder: PathBuf, after: Zxid, through: Zxid, pieces: &Sender<Piece>)
         Err(error) => tracing::warn!(
             target: "ensemble",
             %error, after_zxid = %after, through_zxid = %through,
-            "could not read the log for a learner, closing its connection; it will reconnect"
+            "cannot read the transaction log to sync a learner, closing connection; the learner will reconnect"
         ),
     }
 }

@@ -172,7 +172,7 @@ impl Reporter<'_> {
     /// After a truncation, recovers the state for the replica and reopens the folder.
     fn reload(&self, core: LogCore, disk: &mut dyn Disk, how: &recovery::Options) -> Result<LogCore, StorageError> {
         let (core, recovered) = recovery::reload(core, disk, how, &mut |_| {})?;
-        tracing::info!(target: "storage", zxid = %recovered.tree.view().zxid(), "recovered after log truncation");
+        tracing::info!(target: "storage", zxid = %recovered.tree.view().zxid(), "reloaded data after log truncation");
         self.send(LogMessage::Reloaded(Box::new(recovered.into())));
         Ok(core)
     }
@@ -184,7 +184,7 @@ fn log_report(report: &Report) {
             tracing::info!(target: "storage", zxid = %done.zxid, bytes = done.len, records = done.records, "snapshot written");
         }
         Report::SnapshotFailed { zxid, error } => {
-            tracing::error!(target: "storage", %zxid, %error, "snapshot failed; the log is not affected");
+            tracing::error!(target: "storage", %zxid, %error, "writing a snapshot failed; no data was lost");
         }
         Report::Purged { files } => tracing::info!(target: "storage", ?files, "purged old snapshots or log segments"),
         Report::Truncated { through } => {

@@ -397,7 +397,8 @@ impl Server {
         if let Err(error) = limits::raise_open_files() {
             tracing::warn!(
                 target: "server",
-                %error, "cannot raise the open file limit, which caps the number of connections; check ulimit -n"
+                %error,
+                "cannot raise the open file limit; connections may fail under load; raise ulimit -n and restart"
             );
         }
         align_lengths(&mut options);

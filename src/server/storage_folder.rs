@@ -102,7 +102,7 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
             target: "storage",
             %damage,
             "skipped a damaged snapshot; all data was recovered from an older snapshot and the log. The damaged file \
-             is kept as *.damaged until there are enough valid snapshots"
+             is kept as *.damaged and purged later"
         );
     }
     if let Some(torn) = &recovered.log.repairs.torn {
@@ -117,12 +117,12 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
         tracing::warn!(
             target: "storage",
             %log_end, %snapshot,
-            "the log ends before the newest snapshot, starting from the snapshot. The log folder is an older copy, \
-             so this server has lost all writes after that snapshot"
+            "the transaction log is older than the newest snapshot. This server starts from that snapshot and has \
+             lost any later writes. Check whether dataLogDir was restored from an old copy"
         );
     }
     for note in &recovered.log.repairs.notes {
-        tracing::info!(target: "storage", note, "ignored a damaged log marker file during recovery");
+        tracing::info!(target: "storage", note, "ignored the damaged helper file log.marker; no action is needed");
     }
     if let (mismatches @ 1.., Some(first)) = recovered.digest_mismatches {
         tracing::error!(
@@ -137,7 +137,7 @@ pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovere
         znodes = recovered.tree.view().node_count(),
         sessions = recovered.sessions.len(),
         took_ms = clock::now().since(start).as_millis() as u64,
-        "recovered the data from disk"
+        "loaded znodes and sessions from disk"
     );
     let core = LogCore::open(&mut *folder.disk, options.storage.clone(), &recovered.log, options.log_id)?;
     Ok(Recovered {

@@ -1,5 +1,5 @@
 //! Imports Apache ZooKeeper's data into this server's data folder ("our folder"), and exports it back. This module
-//! opens the real folders; the logic is in `storage::apache`.
+//! opens the folders on disk; the logic is in `storage::apache`.
 
 use std::io;
 use std::path::PathBuf;
@@ -169,7 +169,7 @@ pub fn install(options: &Options, apache: Standing, found: Found, epochs: Option
         let now = clock::now();
         if now.since(reported).as_secs() >= 1 {
             reported = now;
-            tracing::warn!(target: "import", "still writing the imported data as a snapshot");
+            tracing::warn!(target: "import", "still importing Apache ZooKeeper's data: writing the snapshot");
         }
     };
     import::install(disk, import, &recovered.log, options.storage.clone(), log_ids, &mut progress)

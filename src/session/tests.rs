@@ -1,3 +1,5 @@
+//! Tests the session table: ids, timeouts, expiry, ownership and the rollback of uncommitted changes.
+//!
 //! Each test is named after a rule of Apache's `SessionTrackerImpl` or `ExpiryQueue`.
 
 use super::*;

@@ -1,4 +1,6 @@
-//! Runs complete handshakes in memory, with rustls as the client and the certificates in `tests/stores`.
+//! Tests TLS certificate checks, protocol and cipher settings, and record handling.
+//!
+//! The tests run complete handshakes in memory, with rustls as the client and the certificates in `tests/stores`.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

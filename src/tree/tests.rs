@@ -1,5 +1,7 @@
-//! Tests of the whole module. `rules` checks the rules of each transaction, and `model` compares random transactions
-//! against a simple model. `load` loads a tree in parts, and `oracle` replays a log that Apache's server wrote.
+//! Tests of the znode tree as a whole, mainly of how transactions change it.
+//!
+//! `rules` checks the rules of each transaction, and `model` compares random transactions against a simple model.
+//! `load` loads a tree in parts, and `oracle` replays a log that Apache's server wrote.
 
 mod load;
 mod model;

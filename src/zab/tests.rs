@@ -1,5 +1,6 @@
-//! Runs leaders and learners together under a seeded scheduler (`cluster`). A run must never lose or reorder a
-//! committed transaction, whatever its seed. The tests also inject bugs, to show that the checkers find them.
+//! Tests the safety of ZAB by running leaders and learners together under a seeded scheduler (`cluster`). A run must
+//! never lose or reorder a committed transaction, whatever its seed. The tests also inject bugs, to show that the
+//! checkers find them.
 
 mod checkers;
 mod cluster;

@@ -1,5 +1,5 @@
-//! Tests that the responses have the same format as Apache's. The reference is Debian's ZooKeeper 3.8.0. Where 3.9
-//! differs, the reference is the source code of 3.9.
+//! Tests that the responses to four-letter commands have the same format as Apache's. The reference is Debian's
+//! ZooKeeper 3.8.0. Where 3.9 differs, the reference is the source code of 3.9.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
-//! What the dashboard shows. [`Panel::query`] explains the abbreviations in the queries.
+//! The panels of the Grafana dashboard and their Prometheus queries.
+//!
+//! [`Panel::query`] explains the abbreviations in the queries.
 
 use super::panel::Panel;
 

@@ -1,5 +1,5 @@
-//! Prometheus's text format 0.0.4, in the style of Apache's provider: each number has a decimal point, and a comma
-//! follows each label.
+//! Encodes metrics in Prometheus's text format 0.0.4. As in Apache's metrics provider, each number has a decimal
+//! point, and a comma follows each label.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Write};

@@ -1,4 +1,5 @@
-//! Session churn workloads: short sessions with an ephemeral znode, and the connect storm.
+//! Benchmark workloads that open and close many short sessions. Each session creates an ephemeral znode, except in
+//! the connect storm workload.
 
 use super::args::Workload;
 use super::connection::{Connection, Op, Slot};

@@ -1,4 +1,4 @@
-//! One connection: its socket, session and outstanding requests.
+//! One client connection of the load generator: its socket, session and outstanding requests.
 
 use std::io::{self, ErrorKind, Write};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The control connection, for the few synchronous requests of a run.
+//! The load generator's control connection: a blocking client that reads, creates and deletes single znodes. It sends
+//! the few synchronous requests of a benchmark run.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The result of a run, as a table, as JSON and as percentile files.
+//! Formats the result of a benchmark run as a table, as JSON and as percentile files.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! The phases of a run: connect, create the znodes, measure under load, clean up.
+//! Runs the load generator through its phases: connect, create the znodes, measure under load, clean up.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs};

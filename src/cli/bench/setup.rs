@@ -1,4 +1,4 @@
-//! Setup and cleanup: opens and closes connections, creates and removes znodes.
+//! Setup and cleanup of a `zoo-server bench` run: opens and closes connections, creates and removes znodes.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};

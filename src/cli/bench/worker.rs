@@ -1,4 +1,4 @@
-//! One generator thread: its connections and its event loop.
+//! One thread of the load generator: its connections and its event loop.
 //!
 //! The [`Work`] builds requests and checks responses. The [`Plan`] decides when to send:
 //!

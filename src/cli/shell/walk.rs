@@ -1,4 +1,4 @@
-//! Traversal of a subtree.
+//! Visits all znodes of a subtree, for the shell's recursive commands.
 
 use super::failure::Failure;
 use crate::client::{Client, Error, ErrorCode, Stat};

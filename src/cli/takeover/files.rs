@@ -100,8 +100,8 @@ fn create_folder(folder: &Path) -> io::Result<()> {
             Err(error) => tracing::warn!(
                 target: "import",
                 link = %place.display(), %error,
-                "cannot create the export folder beside the symlink's target; the export will replace the symlink \
-                 with a regular folder"
+                "cannot create the export folder next to the target of the {APACHE_FOLDER} symlink; after the export, \
+                 {APACHE_FOLDER} will be a regular folder, possibly on a different disk"
             ),
         }
     }

@@ -1,4 +1,4 @@
-//! Java's own key stores (`sun.security.provider.JavaKeyStore`, `KeyProtector`).
+//! Reads key stores in JKS, Java's own format (the JDK's `sun.security.provider.JavaKeyStore`, `KeyProtector`).
 //!
 //! ```text
 //!  magic 0xfeedfeed  u32      version 1 or 2  u32      number of entries  u32

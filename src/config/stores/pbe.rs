@@ -1,5 +1,5 @@
-//! Password-based encryption: PBES2 (RFC 8018) and the PKCS#12 schemes (RFC 7292, appendices B and C). Covers the
-//! variants that keytool and OpenSSL write, including legacy ones.
+//! Decrypts password-protected keys and key stores. Supports PBES2 (RFC 8018) and the PKCS#12 schemes (RFC 7292,
+//! appendices B and C), in the variants that keytool and OpenSSL write, including legacy ones.
 
 use aes::cipher::block_padding::Pkcs7;
 use aes::cipher::{BlockDecryptMut, KeyIvInit};

@@ -1,4 +1,5 @@
-//! PKCS#12 files (RFC 7292), including Java's attribute that marks a certificate as trusted.
+//! Reads key stores and trust stores in the PKCS#12 format (RFC 7292), including Java's attribute that marks a
+//! certificate as trusted.
 
 use rustls::pki_types::CertificateDer;
 

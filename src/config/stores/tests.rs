@@ -1,4 +1,5 @@
-//! Reads the stores in `tests/stores`, which keytool and openssl created.
+//! Tests the loading of keys and certificates from JKS, PKCS#12 and PEM stores. The sample stores in `tests/stores`
+//! were created with keytool and openssl.
 
 use super::*;
 

@@ -1,5 +1,5 @@
-//! A server that cannot prove that its history is complete *listens* first: it collects the other servers' votes before
-//! it votes itself.
+//! The election rules for a server that cannot prove that its history is complete. The server *listens* first: it
+//! collects the other servers' votes before it votes itself.
 //!
 //! Such a server may be new, or it may have lost its disk with writes that it acknowledged. In the second case, its
 //! vote could elect a leader without these writes (ZOOKEEPER-2325). Only the other servers know which case applies. So

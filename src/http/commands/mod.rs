@@ -1,4 +1,4 @@
-//! Apache's admin commands at `admin.commandURL` (`JettyAdminServer.CommandServlet`).
+//! Serves Apache's admin commands over HTTP at `admin.commandURL` (Apache's `JettyAdminServer.CommandServlet`).
 //!
 //! | file | purpose |
 //! |---|---|

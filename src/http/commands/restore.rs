@@ -1,4 +1,6 @@
-//! `restore`: passes the request body to the [`Restorer`](crate::http::Restorer) on a worker thread.
+//! The admin command `restore`, which replaces the server's data with an uploaded snapshot.
+//!
+//! The command passes the request body to the [`Restorer`](crate::http::Restorer) on a worker thread.
 
 use std::io::{self, Read};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The API for sessions, connections and watches. The admin commands `connections`, `dump` and `watches` show the same
-//! data.
+//! The web console's API for listing sessions, connections and watches. The admin commands `connections`, `dump` and
+//! `watches` show the same data.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

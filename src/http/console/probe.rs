@@ -1,4 +1,4 @@
-//! Sends one request to another member, with bounded time and size.
+//! Fetches another member's status for the web console, with a timeout and a limit on the response size.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};

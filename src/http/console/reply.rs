@@ -1,4 +1,4 @@
-//! The JSON responses of the API.
+//! The JSON responses of the web console's API.
 
 use hyper::StatusCode;
 use serde_json::{Value, json};

@@ -1,5 +1,6 @@
-//! Tests of the logic that `tests/admin/console.py` cannot exercise without other machines, hours of run time or many
-//! addresses.
+//! Tests of the web console's metric history, health verdicts, probes of other members, access rules and logins.
+//!
+//! `tests/admin/console.py` cannot exercise this logic without other machines, hours of run time or many addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

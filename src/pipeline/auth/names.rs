@@ -1,5 +1,5 @@
-//! Validation of ACL ids for the `sasl` and `x509` schemes: Kerberos principals (`KerberosName`) and distinguished
-//! names (the constructor of Java's `X500Principal`).
+//! Validation of ACL ids for the `sasl` and `x509` schemes: Kerberos principals (Apache's `KerberosName`) and
+//! distinguished names (the constructor of Java's `X500Principal`).
 
 /// Whether `id` is a valid SASL id: a Kerberos principal (`name[/host]@realm`), or any name without `@`.
 pub(super) fn is_principal(id: &str) -> bool {

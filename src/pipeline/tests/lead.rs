@@ -1,4 +1,4 @@
-//! The leader's pipeline: epochs, forwarded requests and the rollback of uncommitted transactions.
+//! Tests the request pipeline on a leader: epochs, forwarded requests and the rollback of uncommitted transactions.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! `multi` is atomic, and each operation sees the effects of the earlier ones.
+//! Tests of `multi` requests: a `multi` is atomic, and each operation sees the effects of the earlier ones.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Session passwords that are derived from a key, and the transactions that change the key.
+//! Tests of session passwords that are derived from a key, and of the transactions that change the key.
 
 use super::*;
 use crate::session::password as apaches;

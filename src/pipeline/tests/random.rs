@@ -1,5 +1,5 @@
-//! Checks invariants under random requests of several sessions. Zxids are contiguous, records replay to the same
-//! digest, responses are well-formed, and rejected requests leave no trace.
+//! Tests the pipeline's invariants under random requests of several sessions. Zxids are contiguous, records replay to
+//! the same digest, responses are well-formed, and rejected requests leave no trace.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! `reconfig`: permissions, results and the order of its checks.
+//! Tests of how the pipeline handles a `reconfig` request: permissions, results and the order of its checks.
 
 use super::*;
 use crate::quorum::ChangeRules;

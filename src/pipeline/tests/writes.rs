@@ -1,4 +1,5 @@
-//! Single writes: the checks of `PrepRequestProcessor` and the replies of `FinalRequestProcessor`.
+//! Tests how the pipeline validates and answers single writes. The checks must match Apache's `PrepRequestProcessor`,
+//! and the replies must match Apache's `FinalRequestProcessor`.
 
 use super::*;
 

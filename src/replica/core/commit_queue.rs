@@ -1,5 +1,5 @@
-//! Holds the version that clients see, and the batches that are launched but not yet published. A batch is *launched*
-//! when it is closed and handed to the log.
+//! Queues batches of writes until they are committed and published, and holds the tree version that clients see.
+//! A batch enters the queue when it is *launched*: closed to new writes and handed to the log.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,6 @@
-//! The open batch, to which new writes are added. [`crate::replica::batch`] explains batches and segments.
+//! Collects new writes in a batch, called the *open batch*, until they are handed to the log together.
+//!
+//! [`crate::replica::batch`] explains batches and segments.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! Requests from this server's own clients.
+//! Represents the handshakes and writes of this server's own clients, and converts the writes to pipeline requests.
 
 use crate::pipeline::Request;
 use crate::replica::message::{Connect, ConnectionId, Write};

@@ -1,4 +1,5 @@
-//! [`Core`] and the commit path: add records to the open batch, log the batch, and publish it to the shards.
+//! The state that all server roles share ([`Core`]), and the commit path: add records to the open batch, log the
+//! batch, and publish it to the shards.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -46,10 +46,10 @@ pub(super) fn log_kept_files(folders: &[PathBuf]) {
     let Some((data_dir, command)) = restore_command(folders) else { return };
     tracing::warn!(
         target: "ensemble",
-        folder = names(folders), command, data_dir = %data_dir.display(),
-        "replacing this member's data with the leader's snapshot. The old files are kept as *.replaced until two more \
-         snapshots are written or the disk is full. To inspect the old data, run the command shown here, and start a \
-         standalone server with dataDir set to the `data_dir` field"
+        folder = names(folders), command, copies_to = %data_dir.display(),
+        "replacing this member's data with the leader's snapshot; the old files are kept as *.replaced until two more \
+         snapshots are written or the disk is full. To inspect them, copy them with the command shown here, then start \
+         a standalone server with the copy as its dataDir"
     );
 }
 

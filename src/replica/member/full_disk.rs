@@ -1,4 +1,5 @@
-//! A leader with a full disk steps down, so that a member with free space can be elected.
+//! Decides when a member with a full disk steps down as leader or sits out elections, so that a member with free space
+//! can be elected.
 //!
 //! The leader must step down by itself, because no timeout would remove it. Although it stops proposing writes, it
 //! keeps serving reads, pings and sessions. The leader steps down only if its followers can form a quorum without it.

@@ -80,7 +80,8 @@ impl Lease {
         if !std::mem::replace(&mut self.has_logged_expiry, has_expired) && has_expired {
             tracing::warn!(
                 target: "ensemble",
-                "leader or quorum is slow to respond, delaying responses to clients; check the network and tickTime"
+                "no recent heartbeat from the leader or quorum, so this server is delaying responses to clients; check \
+                 the network, or raise tickTime"
             );
         }
     }

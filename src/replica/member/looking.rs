@@ -101,9 +101,9 @@ impl Looking {
         tracing::warn!(
             target: "ensemble",
             ?missing,
-            "not voting, because this member may have lost acknowledged writes. Start the missing voters. If they are \
-             permanently lost, or this member is new, force it to vote: create the file `initialize` in this member's \
-             dataDir and restart the member"
+            "not voting, because this member may have lost acknowledged writes. It must first hear from the missing \
+             voters: start them. If they are permanently lost, or this member is new, create the file `initialize` in \
+             this member's dataDir and restart this member"
         );
     }
 

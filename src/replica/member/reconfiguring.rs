@@ -97,9 +97,9 @@ fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>
     if !recovered.same_members(newest) {
         tracing::warn!(
             target: "ensemble",
-            znode_members = %members, version_line = format!("version={version:x}"),
-            "the member list in /zookeeper/config is newer than the list in the configuration files. An election needs \
-             a quorum of each list. To use only zoo.cfg, append the value of the `version_line` field to zoo.cfg and \
+            znode_members = %members, add_to_zoo_cfg = format!("version={version:x}"),
+            "/zookeeper/config has a newer member list than the configuration files, so this server now needs a quorum \
+             of both lists to elect a leader; to use only the list in zoo.cfg, add the line shown here to zoo.cfg and \
              restart"
         );
     }

@@ -1,5 +1,5 @@
-//! The backoff of a member that has refused its leader. `following/refusing.rs` explains when a member refuses a
-//! leader.
+//! Decides how long a member waits before it looks for a leader again, after it refused to follow one to protect its
+//! own data. `following/refusing.rs` explains when a member refuses a leader.
 
 use std::time::Duration;
 

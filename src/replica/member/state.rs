@@ -1,4 +1,5 @@
-//! [`Member`] runs the current role. It also owns all state that survives a change of role.
+//! The top-level state of an ensemble member. [`Member`] runs the current role: looking, leading or following. It also
+//! owns all state that survives a change of role.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Three replicas with a perfect network and perfect disks: election, synchronization and broadcast. The simulator
-//! (`tests/sim`) covers faults.
+//! Tests of election, synchronization and broadcast among three replicas with a perfect network and perfect disks. The
+//! simulator (`tests/sim`) covers faults.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};

@@ -1,4 +1,4 @@
-//! Tracks, for each connection, the requests that are waiting for a response.
+//! Tracks each connection's requests that are waiting for a response, so that the audit log can record their results.
 //!
 //! The replica answers a connection's requests in order, but it may leave some unanswered. That happens when the server
 //! loses its role, or when the session moves to another connection. Such a request is *abandoned*. It may still be

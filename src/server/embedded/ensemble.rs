@@ -1,4 +1,4 @@
-//! A handle to an embedded ensemble.
+//! `Ensemble`, the handle to an ensemble whose servers all run in the calling process.
 
 use std::sync::Arc;
 use std::time::Duration;

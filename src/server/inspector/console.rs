@@ -1,5 +1,5 @@
-//! This module has the queries that only the web console makes. It also provides the connections that the console uses
-//! for its writes.
+//! Lets the web console query the server's client ports, sessions, connections and watches. Only the console makes
+//! these queries. This module also provides the connections that the console uses for its writes.
 
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;

@@ -1,5 +1,5 @@
-//! Metrics of the write path that only `mntr` and the HTTP interfaces report. They are collected only if `mntr` or an
-//! HTTP interface is enabled.
+//! Collects metrics of the write path. Only `mntr` and the HTTP interfaces report them, so they are collected only if
+//! one of these is enabled.
 //!
 //! The replica's event loop (`replica_shell`) updates the metrics once per turn or batch. The loop reuses timestamps
 //! that it already has, so the metrics need no extra clock reads.

@@ -1,4 +1,5 @@
-//! Peer addresses and this server's listen addresses. Host names are resolved on every use.
+//! Connects to peers by address, and chooses the listen addresses of this server's quorum and election ports. Host
+//! names are resolved on every use.
 
 use std::fmt;
 use std::io;

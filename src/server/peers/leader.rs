@@ -1,7 +1,7 @@
 //! This server's connection to its leader.
 //!
-//! As in `Learner.connectToLeader`, the leader's addresses are tried until one connects or the time budget ends. A new
-//! leader may need a moment to open its port, so a refused connection is retried after a pause.
+//! As in Apache's `Learner.connectToLeader`, the leader's addresses are tried until one connects or the time budget
+//! ends. A new leader may need a moment to open its port, so a refused connection is retried after a pause.
 //!
 //! This server cannot serve clients until it is connected, so it starts with shorter pauses than Apache does. Each
 //! pause is twice as long as the previous one, up to a configured maximum. The server gives up after five pauses of the

@@ -193,7 +193,7 @@ impl Links {
             let (peer, max) = (link.stream.peer(), self.options.link_bytes_max);
             tracing::warn!(
                 target: "ensemble",
-                link = id.0, %peer, max_bytes = max, "send queue of a learner is full, closing connection"
+                link = id.0, %peer, max_bytes = max, "too much data is queued for a learner, closing connection"
             );
             drop(links);
             self.lost(id);
@@ -269,7 +269,7 @@ impl Links {
                 target: "ensemble",
                 link = id.0,
                 ?peer,
-                "send queues of non-voting learners are too large, closing the connection with the longest queue"
+                "too much data is queued for observers or non-members, disconnecting the one with the largest backlog"
             );
             self.lost(id);
         }

@@ -1,4 +1,5 @@
-//! The election port: one connection to each other member, over which votes go both ways (`QuorumCnxManager`).
+//! Sends and receives votes on the election port, over one connection to each other member (Apache's
+//! `QuorumCnxManager`).
 //!
 //! - The server with the larger id opens the connection. The server with the smaller id dials only to ask the other
 //!   one to dial back.
@@ -352,7 +353,7 @@ impl Votes {
         } else {
             tracing::info!(
                 target: "ensemble",
-                server = to.0, %error, "election port of peer is unreachable, retrying while there is a vote to send"
+                server = to.0, %error, "election port of peer is unreachable, will retry as needed"
             );
         }
     }

@@ -140,7 +140,7 @@ impl Handshakes {
         let stream = longest.remove();
         tracing::warn!(
             target: "client",
-            peer = %stream.peer(), "TLS handshake limit reached, closing a connection whose handshake is too slow"
+            peer = %stream.peer(), "too many TLS handshakes in progress, closing the slowest client's connection"
         );
         stream.shutdown();
         true

@@ -1,3 +1,5 @@
+//! Pauses a shard's client connections while the server has no valid lease.
+//!
 //! A member of an ensemble answers its clients only while its lease lasts ([`Replica::serves_until`]). The lease is
 //! needed because a suspended or partitioned member does not know whether its clients' sessions are still alive.
 //!

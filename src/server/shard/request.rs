@@ -145,7 +145,7 @@ impl Shard {
         tracing::warn!(
             target: "client",
             peer = %connection.peer, len, max = self.options.frame_bytes_max,
-            "request length is invalid or too large (jute.maxbuffer), closing connection"
+            "request length is invalid or exceeds jute.maxbuffer, closing connection"
         );
     }
 }
@@ -267,7 +267,9 @@ impl State {
         {
             tracing::warn!(
                 target: "client",
-                peer = %connection.peer, "client is not authenticated with a required scheme, closing connection"
+                peer = %connection.peer,
+                "client has not authenticated as required (enforce.auth.schemes or sessionRequireClientSASLAuth), \
+                 closing connection"
             );
             let refusal = ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH;
             put_header_reply(&mut connection.out, header.xid, Zxid::ZERO, refusal);
@@ -402,7 +404,9 @@ impl State {
                         if is_first {
                             tracing::warn!(
                                 target: "client",
-                                peer = %connection.peer, "too many credentials on one connection, rejecting further ones"
+                                peer = %connection.peer,
+                                "client added too many credentials (addAuth), rejecting its new credentials; the \
+                                 connection stays open"
                             );
                         }
                         ErrorCode::AUTH_FAILED

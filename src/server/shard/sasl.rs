@@ -1,6 +1,6 @@
-//! SASL within a session (`ZooKeeperServer.processSasl`). A token is processed on arrival, so a successful login
-//! applies to all later requests. The response to the token waits for earlier writes, which keeps the responses in
-//! order.
+//! Handles a client's SASL login within its session (Apache's `ZooKeeperServer.processSasl`). A token is processed on
+//! arrival, so a successful login applies to all later requests. The response to the token waits for earlier writes,
+//! which keeps the responses in order.
 
 use crate::pipeline::auth;
 use crate::pipeline::auth::digest_md5::{NONCE_BYTES, Step};

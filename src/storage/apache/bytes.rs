@@ -1,4 +1,4 @@
-//! Streams one of Apache's files, and decompresses it according to its extension (`SnapStream`).
+//! Streams one of Apache's data files, and decompresses it according to its extension (Apache's `SnapStream`).
 
 use std::io::{self, BufReader, Read};
 

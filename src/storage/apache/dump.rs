@@ -1,4 +1,5 @@
-//! Presents Apache's files as [`crate::storage::dump`] items, for the `log` and `snapshot` commands.
+//! Reads Apache's log and snapshot files so that the `log` and `snapshot` commands can print them. The contents are
+//! presented as [`crate::storage::dump`] items.
 
 use std::collections::BTreeMap;
 

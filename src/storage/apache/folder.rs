@@ -1,8 +1,8 @@
 //! Recovers Apache's data folder: loads the newest valid snapshot and replays the log.
 //!
-//! The result equals Apache's state after a restart on the same files (`FileTxnSnapLog.restore`), including sessions
-//! and zxid. This module tolerates damage that loses no transaction, such as a torn tail, even if Apache would refuse
-//! to start. Where Apache would ignore missing data, this module reports the loss in [`Found::doubts`].
+//! The result equals Apache's state after a restart on the same files (its `FileTxnSnapLog.restore`), including
+//! sessions and zxid. This module tolerates damage that loses no transaction, such as a torn tail, even if Apache would
+//! refuse to start. Where Apache would ignore missing data, this module reports the loss in [`Found::doubts`].
 
 mod error;
 mod replay;
@@ -307,7 +307,12 @@ impl Folder<'_> {
             // without gaps after that older snapshot. An ensemble member tolerates a gap, because its leader sends the
             // missing records.
             if let Some(gap) = doubts.first().filter(|_| self.options.damage != Damage::StopBefore) {
-                tracing::error!(target: "import", gap, "cannot import: the newest snapshot is damaged, and the log after the older one has a gap");
+                tracing::error!(
+                    target: "import",
+                    gap,
+                    "cannot import Apache's data: the newest snapshot is damaged, and the transaction log has a gap \
+                     after the last valid snapshot"
+                );
                 return Err(damage.into());
             }
             // If the damaged snapshot came from a leader, it may hold changes that were never logged here. Nothing is

@@ -1,6 +1,8 @@
-//! These tests check that this server can read Apache's output. They use a fixture that Apache ZooKeeper's own Java
-//! classes generated (see `tests/apache_snapshot`). The tests in `tests/apache_snapshot.rs` check the other direction:
-//! that those classes can read our output.
+//! Tests of the reader and the writer for Apache's snapshot format.
+//!
+//! To check that this server can read Apache's output, they use a fixture that Apache ZooKeeper's own Java classes
+//! generated (see `tests/apache_snapshot`). The tests in `tests/apache_snapshot.rs` check the other direction: that
+//! those classes can read our output.
 
 use std::fmt::Write;
 

@@ -1,4 +1,5 @@
-//! Turns batches into frames: merges them, chains their CRCs and submits one frame at a time.
+//! Appends batches of records to the log. This module merges batches into frames (one disk write each), chains their
+//! CRCs and submits one frame at a time.
 
 use std::collections::VecDeque;
 use std::mem;

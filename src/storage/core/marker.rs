@@ -1,4 +1,4 @@
-//! Writes the marker, which records how far the log was durable (see [`crate::storage::log::marker`]).
+//! Writes the file `log.marker`, which records how far the log is durable (see [`crate::storage::log::marker`]).
 
 use super::LogCore;
 use super::background::Background;

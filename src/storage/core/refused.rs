@@ -1,4 +1,4 @@
-//! Retries writing a frame after an out-of-space error. This error can occur even though the frame's blocks are
+//! Retries a log write after an out-of-space error. This error can occur even though the blocks of the log frame are
 //! preallocated.
 //!
 //! A copy-on-write file system (btrfs) needs free space to overwrite blocks, and may have none. If a write fails for

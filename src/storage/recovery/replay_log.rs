@@ -1,4 +1,5 @@
-//! Applies the log to a loaded state. A second thread reads and verifies the log ahead of the thread that applies it.
+//! Replays the transaction log on top of the loaded snapshot during recovery. A second thread reads and verifies the
+//! log ahead of the thread that applies it.
 
 use std::thread;
 

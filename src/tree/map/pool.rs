@@ -1,4 +1,5 @@
-//! Memory for nodes. Each node size has a free list, and new memory is taken from large chunks.
+//! A pool allocator for the nodes of the persistent map. Each node size has a free list, and new memory is taken from
+//! large chunks.
 //!
 //! This pool exists because a general-purpose allocator is too slow: with glibc, it takes a third of a write's time.
 //! Each write allocates about six small nodes of varying sizes, and frees about as many. A general-purpose allocator

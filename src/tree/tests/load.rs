@@ -1,5 +1,5 @@
-//! Builds a tree with transactions, and then loads a copy of it in parts. The two trees must be equal, no matter how
-//! the parts are split. They must also behave the same afterwards.
+//! Tests bulk loading of a tree. The tests build a tree with transactions, and then load a copy of it in parts. The two
+//! trees must be equal, no matter how the parts are split. They must also behave the same afterwards.
 
 use super::rules::World;
 use super::*;

@@ -1,4 +1,4 @@
-//! What each transaction does, one rule at a time.
+//! Tests how each type of transaction changes the tree, one rule at a time.
 
 use super::*;
 use crate::wire::acl::Perms;

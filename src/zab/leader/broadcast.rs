@@ -1,5 +1,5 @@
-//! Proposals, acks, commits, pings and syncs of an established leader (`Leader.propose`, `processAck`, `tryToCommit`,
-//! `processSync`).
+//! ZAB's broadcast phase on an established leader: proposals, acks, commits, pings and syncs (Apache's
+//! `Leader.propose`, `processAck`, `tryToCommit`, `processSync`).
 //!
 //! The leader records each ACK when it arrives, but counts the ACKs only when the caller polls, once per batch. An ACK
 //! covers all proposals on its link up to its zxid, because a link is FIFO and a learner has a single log.

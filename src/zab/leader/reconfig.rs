@@ -1,4 +1,4 @@
-//! Reconfiguration on the leader: proposal, activation and choice of the next leader (`Leader.propose`,
+//! Reconfiguration on the leader: proposal, activation and choice of the next leader (Apache's `Leader.propose`,
 //! `getDesignatedLeader`, `processReconfig`, `allowedToCommit`).
 
 use std::collections::BTreeSet;

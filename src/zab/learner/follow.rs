@@ -1,5 +1,5 @@
-//! The broadcast phase on a learner (`Follower.processPacket`, `Observer.processPacket`), and forwarding of client
-//! requests.
+//! The broadcast phase on a learner: handles the leader's proposals, commits and pings, and forwards client requests.
+//! Apache's equivalents are `Follower.processPacket` and `Observer.processPacket`.
 
 use bytes::Bytes;
 

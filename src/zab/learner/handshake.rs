@@ -1,4 +1,4 @@
-//! The learner's handshake, from FOLLOWERINFO to ACKEPOCH (`Learner.registerWithLeader`).
+//! The learner's handshake with its leader, from FOLLOWERINFO to ACKEPOCH (Apache's `Learner.registerWithLeader`).
 
 use bytes::Bytes;
 

@@ -1,3 +1,5 @@
+//! Tracks and renews a learner's lease: the time until which it may answer reads without a new answer from the leader.
+//!
 //! A learner may answer reads only while it holds a lease, which the leader renews. This limits how stale a read can
 //! be. For example, if the leader ends a session, the learner stops answering that session's reads within two ticks.
 //!

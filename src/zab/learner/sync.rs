@@ -1,4 +1,5 @@
-//! Synchronization from ACKEPOCH to UPTODATE, in the same order as `Learner.syncWithLeader` of Apache 3.9.5.
+//! Synchronizes a learner with its leader. The steps, from ACKEPOCH to UPTODATE, have the same order as in
+//! `Learner.syncWithLeader` of Apache 3.9.5.
 //!
 //! Before NEWLEADER, the learner logs committed records as they arrive, whereas Apache buffers them first. At NEWLEADER
 //! the learner waits until the log is durable, saves currentEpoch, and then sends the ACK. It holds back an uncommitted

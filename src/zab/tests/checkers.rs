@@ -1,4 +1,5 @@
-//! The safety invariants. The checkers see only logs and disks, not the internals of the state machines.
+//! Checks ZAB's safety invariants in the simulated ensemble, such as agreement, total order and durability. The
+//! checkers see only logs and disks, not the internals of the state machines.
 
 use std::collections::BTreeSet;
 

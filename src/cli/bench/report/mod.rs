@@ -1,4 +1,4 @@
-//! A self-contained HTML report that compares several runs.
+//! Writes a self-contained HTML report that compares several benchmark runs.
 
 use std::fs;
 

@@ -140,16 +140,17 @@ fn can_keep(own: &Membership, leaders_text: &[u8]) -> bool {
         tracing::warn!(
             target: "ensemble",
             leader_config = %text,
-            "the leader's configuration differs from zoo.cfg, keeping zoo.cfg because reconfigEnabled is false"
+            "the leader's member list differs from this server's zoo.cfg. This server keeps its own list because \
+             reconfigEnabled is false. Use the same server.N lines on all servers"
         );
         return true;
     }
     tracing::error!(
         target: "ensemble",
-        leader_config = %text, version_line = format!("version={version:x}"),
-        "cannot join the reconfigured ensemble because reconfigEnabled is false on this server. Set \
-         reconfigEnabled=true on all servers and restart this one. Or, if zoo.cfg lists the correct members, append \
-         the value of the `version_line` field to zoo.cfg and restart"
+        leader_config = %text, add_to_zoo_cfg = format!("version={version:x}"),
+        "cannot join the ensemble: it was reconfigured, but reconfigEnabled is false on this server. Set \
+         reconfigEnabled=true on all servers and restart this one. Or, if zoo.cfg lists the correct members, add \
+         the version line shown here to zoo.cfg and restart"
     );
     false
 }
@@ -164,9 +165,9 @@ pub(super) fn log_if_older(cx: &Context<'_>, activated: &Membership) {
             target: "ensemble",
             leader_version = format_args!("{:x}", activated.version),
             own_version = format_args!("{:x}", present.version),
-            "ignoring the leader's configuration because it is older than this server's. The data may have been wiped \
-             or restored. To fix this on each server, rename the dynamic configuration file so that it has no version \
-             suffix, and update dynamicConfigFile"
+            "the leader's configuration is older than this server's, ignoring it. The leader's data may have been \
+             wiped or restored. On each server, remove the version suffix from the name of the dynamic configuration \
+             file, and set dynamicConfigFile to the new name"
         );
     }
 }

@@ -98,14 +98,14 @@ pub(super) fn refuse(zab: &Learner, cx: &mut Context<'_>, loss: &Loss) -> StepDo
     );
     tracing::error!(
         target: "ensemble",
-        "this member refuses to follow the leader; to keep the data of this member, stop all members, move the data \
-         folders of the other members away, and start this member first"
+        "this member refuses to follow the leader; to keep the data of this member and discard the leader's: stop all \
+         members, move the data folders of the other members away, start this member, then start the others"
     );
     tracing::error!(
         target: "ensemble",
         command = discard_command(&cx.options.data_folders),
-        "this member refuses to follow the leader; to discard the data of this member and take the leader's, stop this \
-         member, run the command shown here, and start it again"
+        "this member refuses to follow the leader; to replace its data with the leader's, stop this member, run the \
+         command shown here, and restart this member"
     );
     cx.election.abstain();
     StepDown::because("the leader's state does not contain this member's data")

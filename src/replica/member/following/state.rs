@@ -1,4 +1,5 @@
-//! [`Following`] connects the ZAB learner to the pipeline, the log and the network link to the leader.
+//! The state of a member while it is a follower or an observer. [`Following`] connects the ZAB learner to the pipeline,
+//! the log and the network link to the leader.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -157,7 +158,7 @@ impl Following {
     /// Stops following the leader. The log message reports the reason (`why`) and what the server does next (`next`).
     pub(crate) fn stop(self, cx: &mut Context<'_>, why: &str, next: &str) {
         let (followed_ms, leader) = (cx.now().since(self.since).as_millis() as u64, self.zab.leader().0);
-        tracing::warn!(target: "ensemble", why, leader, followed_ms, "stopped following, {next}");
+        tracing::warn!(target: "ensemble", why, leader, followed_ms, "stopped following the leader, {next}");
         if !self.is_serving() {
             cx.backoff.count_failed_join();
         }

@@ -32,7 +32,12 @@ pub(super) fn finish(zab: &mut Leader, core: &mut Core, plan: KeyPlan, zxid: Zxi
     zab.key_proposed(plan);
     match plan {
         KeyPlan::Use => {
-            tracing::info!(target: "ensemble", %zxid, "secret session passwords enabled, all members support them");
+            tracing::info!(
+                target: "ensemble",
+                %zxid,
+                "new sessions now get passwords derived from a secret key instead of Apache-style passwords; no \
+                 action is needed"
+            );
         }
         // The leader had already withdrawn the key, and only repeats the transaction for a learner that missed it. No
         // client connections need to be closed this time.
@@ -40,8 +45,9 @@ pub(super) fn finish(zab: &mut Leader, core: &mut Core, plan: KeyPlan, zxid: Zxi
         KeyPlan::Withdraw => {
             tracing::info!(
                 target: "ensemble",
-                "switching to Apache's session passwords; clients reconnect once and keep their sessions. A member \
-                 runs Apache ZooKeeper or an older release, or has zoo.sessionPasswords=apache"
+                "a member runs Apache ZooKeeper, runs an older zoo-server or sets zoo.sessionPasswords=apache, so the \
+                 ensemble is switching to Apache's predictable session passwords; clients will reconnect once and keep \
+                 their sessions"
             );
             clients::close_users_of_key(core);
         }

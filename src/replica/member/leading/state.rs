@@ -576,8 +576,8 @@ impl Leading {
             tracing::warn!(
                 target: "ensemble",
                 ?link, ?peer,
-                "too many forwarded requests are waiting, closing learner connection; the local disk is full or too \
-                 slow"
+                "too many requests from learners are queued on this leader, closing learner connection; check whether \
+                 this leader's disk is full or slow"
             );
             self.close_link(cx.core, link);
         }

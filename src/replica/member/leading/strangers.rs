@@ -92,7 +92,9 @@ pub(super) fn log_if_stranger(zab: &Leader, links: &Links, link: LinkId) {
     if let (Some(server), Some(peer)) = (zab.stranger(link), links.peer(link)) {
         tracing::warn!(
             target: "ensemble",
-            server = server.0, %peer, "a server that is not in the configuration has connected and will receive all data"
+            server = server.0, %peer,
+            "an unknown server (not in the ensemble's configuration) connected to this leader and will receive a copy \
+             of all znodes; if this is unexpected, restrict access to the quorum port"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! A leader whose disk is full.
+//! Tests of a leader whose disk is full: when it steps down, and what happens to writes that wait for log space.
 
 use super::*;
 use crate::replica::member::context::StepDown;

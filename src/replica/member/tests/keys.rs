@@ -1,4 +1,5 @@
-//! Session password keys, in ensembles where all or only some members support them. Server 3 leads.
+//! Tests the secret keys from which members derive session passwords, in ensembles where all or only some members
+//! support these keys. Server 3 leads.
 
 use super::*;
 use crate::session::password as apaches;

@@ -1,4 +1,4 @@
-//! Reconfiguration of an ensemble of three replicas.
+//! Tests of membership changes (`reconfig`) in an ensemble of three replicas.
 
 use super::*;
 use crate::replica::event::Reloaded;

@@ -1,5 +1,5 @@
-//! Tests the restrictions on a stranger. Here the stranger is a fourth server, which is listed in its own configuration
-//! but not in the ensemble's.
+//! Tests how the leader restricts a server that is not in the ensemble's configuration (a "stranger"). Here the
+//! stranger is a fourth server, which is listed only in its own configuration.
 
 use super::*;
 use crate::session::password;

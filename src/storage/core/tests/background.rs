@@ -1,4 +1,5 @@
-//! Background work: when it runs, and how much of it runs between two frames.
+//! Tests of the log core's background work: writing snapshots, purging old files and filling segments with zeros. They
+//! check when this work runs, and how much of it runs between two writes to the log (frames).
 
 use std::sync::Arc;
 use std::time::Duration;

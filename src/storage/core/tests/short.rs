@@ -1,4 +1,4 @@
-//! Tests short segments on a disk with little free space.
+//! Tests that the log core creates shorter log files (segments) on a disk with little free space.
 
 use super::*;
 use crate::storage::log::format::{RECORD_HEADER_LEN, batch_cost};

@@ -1,4 +1,4 @@
-//! Reconfigurations from the leader's side.
+//! Tests how the leader handles a reconfiguration: the quorums that it needs, joining learners and its own removal.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Reconfigurations from the learner's side.
+//! Tests how a learner receives and activates a new ensemble configuration.
 
 use super::*;
 use crate::time::WallTime;
