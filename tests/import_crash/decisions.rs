@@ -136,7 +136,7 @@ fn a_member_that_returns_to_older_data_does_not_vote() {
 fn a_member_in_doubt_stays_in_doubt_after_another_import() {
     let (site, whole) = (Site::member("data"), Apache::through(8).with_epochs(2, 2));
     assert_eq!(site.put(&flipped_bit().with_epochs(2, 2)).start(), Apache::through(5).state.with_epochs(2, 0, true));
-    assert_eq!(site.put(&whole).start(), whole.state.with_epochs(2, 2, true));
+    assert_eq!(site.put(&whole).ok("import --use version-2").start(), whole.state.with_epochs(2, 2, true));
 }
 
 #[test]
