@@ -7,8 +7,8 @@ use std::fmt;
 
 /// A transaction id: the epoch of the proposing leader in the high 32 bits, a counter in the low 32 bits.
 ///
-/// Zxids compare as signed numbers, as in ZooKeeper. Epochs stay far below 2^31. `Zxid::ZERO` means "no transaction
-/// yet".
+/// Zxids compare as signed numbers, as in ZooKeeper. This gives the right order, because epochs stay far below 2^31 and
+/// so never set the sign bit. `Zxid::ZERO` means "no transaction yet".
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[repr(transparent)]
 pub struct Zxid(pub i64);
@@ -118,13 +118,13 @@ impl HistoryId {
     /// Returns a member's history id after the admin command `restore`. `self` is the id before the restore, and `hash`
     /// is the hash of the snapshot file. All members compute the same id without communicating.
     ///
-    /// The operator may restore the same file a second time. `has_changed` says whether the tree has changed since the
-    /// first restore. If it has, the second restore must produce a new id. With the old id, the leader would send this
-    /// member the very changes that the second restore has just undone.
+    /// Restoring the same file a second time produces a new id if the tree has changed in between (`has_changed`). The
+    /// second restore undoes those changes on this member, but the leader may still have them. If the id stayed the
+    /// same, the leader would send the changes to this member again.
     ///
-    /// If the tree has not changed since the earlier restore, the id stays the same. This matters when the operator
-    /// restores the members one by one. By the time the last member is restored, it may already have received the new
-    /// id from the others. Its own restore must not change that id again.
+    /// If the tree has not changed since the first restore, the id stays the same. This matters when the operator
+    /// restores the members one by one. The last member may receive the restored tree and its id from the others before
+    /// the operator reaches it. Restoring that member must then keep the id, so that all members still agree.
     #[must_use]
     pub const fn after_restore(self, hash: u64, has_changed: bool) -> Self {
         let first = Self::RESTORED_TAG << 56 | hash >> 16 << 8;
@@ -146,9 +146,9 @@ impl HistoryId {
         self.beginning().is_some() && !self.is_younger_than(Self::beginning_at(unix_ms, 0))
     }
 
-    /// Whether this history began later than `other`. Only the id of a history that began with an empty tree contains a
-    /// start time. A history without a start time counts as older than any history with one. If neither has one, the
-    /// result is false.
+    /// Whether this history began later than `other`, according to the start times in their ids. An id contains a start
+    /// time only if its history began with an empty tree. An id without a start time counts as older than any id with
+    /// one. If neither id has a start time, the result is false.
     pub fn is_younger_than(self, other: Self) -> bool {
         self.beginning() > other.beginning()
     }

@@ -38,8 +38,8 @@
 //! reader then sees that number in [`Stat::version`], also over the network. `set` accepts only the current version
 //! plus one, so a writer that has missed a change fails with [`ErrorKind::BadVersion`].
 //!
-//! The ZooKeeper protocol makes the same check with the version *before* the write. [`Client`] calls that the
-//! `expected_version`, and takes it as an `Option`.
+//! [`Client`] follows the ZooKeeper protocol instead, and takes the version that the znode has *before* the write. This
+//! parameter is called `expected_version`, and is an `Option`. Both forms result in the same check.
 //!
 //! | [`Storage`] or [`ZookeeperServer`] | [`Client`] | `Stat::version` afterwards |
 //! |---|---|---|

@@ -304,7 +304,8 @@ fn envi(out: &mut String, status: &Status) {
     if let Some(name) = &environment.host_name {
         line(out, "host.name=", name);
     }
-    // Tools expect the `java.*` lines even without a JVM. Apache also prints `<NA>` for a property that is not set.
+    // This server has no JVM, but tools expect the `java.*` lines. Print them with the value `<NA>`, which Apache uses
+    // for a property that is not set.
     for name in ["version", "vendor", "home", "class.path", "library.path", "io.tmpdir", "compiler"] {
         put(out, format_args!("java.{name}=<NA>\n"));
     }

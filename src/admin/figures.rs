@@ -193,8 +193,8 @@ names! {
         CommitHeard = Milestone::CommitHeard.name(),
         /// See [`Milestone::Applied`].
         Applied = Milestone::Applied.name(),
-        /// The time from passing a request to the replica until its batch is sent to the log and the followers (the
-        /// stage `queue`).
+        /// The time that a request spends in the stage `queue`. This stage starts when the request is passed to the
+        /// replica. It ends when the request's batch is sent to the log and the followers.
         PrepQueue = "prep_processor_queue_time_ms",
         /// The time for one write and sync of the log.
         SyncFlush = "sync_processor_queue_flush_time_ms",

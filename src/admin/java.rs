@@ -4,8 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use crate::time::WallTime;
 
-/// `Double.toString` of `numerator / denominator`, rounded half up to four decimal places as in
-/// `AvgMinMaxCounter.getAvg`. Zero if the denominator is zero.
+/// Formats the average `numerator / denominator` like Java's `Double.toString`. The value is first rounded half up to
+/// four decimal places, as in `AvgMinMaxCounter.getAvg`. Returns `0.0` if the denominator is zero.
 pub(super) fn average(numerator: u64, denominator: u64) -> String {
     if denominator == 0 {
         return "0.0".to_owned();
@@ -51,7 +51,8 @@ impl Civil {
     fn new(time: WallTime) -> Self {
         let seconds = time.0.div_euclid(1000);
         let (days, second) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400));
-        // Years start in March here, so the leap day comes last. There are 719468 days from 0000-03-01 to 1970-01-01.
+        // This calculation treats March 1 as the start of a year, so that the leap day is the year's last day. First
+        // count the days from 0000-03-01, which is 719468 days before 1970-01-01.
         let shifted = days + 719_468;
         let era = shifted.div_euclid(146_097);
         let day_of_era = shifted.rem_euclid(146_097);

@@ -53,8 +53,8 @@ pub struct LearnerFigures {
     pub ack_latency: Option<Histogram>,
 }
 
-/// The limits and the usage, summed over all quotas in a namespace. As in Apache, a value that a quota does not set
-/// counts as -1 in the sum.
+/// The sums of the limits and of the usage of all quotas in a namespace. If a quota leaves a value unset, it adds -1 to
+/// that value's sum, as in Apache.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct QuotaSums {
     pub(super) count_limit: i64,

@@ -1,9 +1,9 @@
 //! Formats a server's status for operators: four-letter commands, admin commands, health checks and Prometheus metrics.
 //! This module does no I/O and reads no clock.
 //!
-//! [`answer()`] formats the response to a four-letter command, with the same text as Apache's server. Before the call,
-//! the server must collect the parts of the [`Status`] that [`needs`] lists. Metrics of components that this server
-//! lacks are zero.
+//! [`answer()`] formats the response to a four-letter command, with the same text as Apache's server. [`needs`] tells
+//! which parts of the [`Status`] the server must collect before that call. Some of Apache's metrics describe components
+//! that this server does not have. Those metrics are reported as zero.
 //!
 //! This module does not perform the side effects of `crst`, `srst` and `stmk`. The caller performs them, before or
 //! after it sends the response.

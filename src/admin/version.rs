@@ -1,8 +1,8 @@
 //! The version that this server reports.
 //!
-//! Clients and monitoring tools read the first three numbers as the ZooKeeper version and select features by it. kazoo
-//! reads `envi`; exporters read `mntr` and `srvr`. The compatible ZooKeeper version therefore comes first, followed by
-//! this server's version.
+//! The version string starts with the compatible ZooKeeper version, followed by this server's own version. Clients and
+//! monitoring tools use the first three numbers to decide which features are available. For example, kazoo takes them
+//! from `envi`, and exporters take them from `mntr` and `srvr`.
 
 /// The Apache ZooKeeper version that this server is compatible with.
 pub const ZOOKEEPER_VERSION: &str = "3.9.5";

@@ -1,5 +1,5 @@
-//! Rate limit for log lines. The limit applies separately to each call site, and to each address or server id that a
-//! line mentions.
+//! Rate limit for log lines. Each call site has its own limit. Within a call site, lines about different addresses or
+//! server ids are counted separately.
 //!
 //! Any client can cause the same log line many times, for example with invalid data or wrong passwords. Without a
 //! limit, these lines could fill the disk. Each call site may log a burst of [`LINES_MAX`] lines, and after that one
@@ -135,8 +135,8 @@ impl LogLimit {
 
     /// Ends the current period of the rate limit, and returns a summary for each call site that had lines suppressed.
     ///
-    /// Each call site counts its logged lines per address or server id. This function lowers every count by one, which
-    /// allows one more line for each address or server id.
+    /// Each call site counts how many lines it has logged about each address or server id. This function lowers every
+    /// count by one. The call site may then log one more line about each address or server id.
     fn end_period(&self) -> Vec<Summary> {
         let mut summaries = Vec::new();
         self.lock().retain(|_, place| {
@@ -188,7 +188,8 @@ enum Subject {
 }
 
 impl Subject {
-    /// Parses an address with or without a port, as formatted by `Display` or by an `Option`'s `Debug`.
+    /// Parses an IP address, with or without a port. Also accepts `Some(address)`, which is how `Debug` prints an
+    /// `Option`.
     fn of_address(text: &str) -> Option<Self> {
         let text = text.strip_prefix("Some(").and_then(|text| text.strip_suffix(')')).unwrap_or(text);
         let address = text.parse().map(|address: SocketAddr| address.ip()).or_else(|_| text.parse()).ok()?;

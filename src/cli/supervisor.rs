@@ -29,8 +29,8 @@ struct State {
     /// The function that stops the most recently started server. It is replaced when a restore starts a new server.
     stop: Option<Box<dyn Fn() + Send>>,
     is_shutting_down: bool,
-    /// The channel for the result of a restore in progress. The field is set once the restore has prepared its snapshot
-    /// file, and cleared once the server has stopped.
+    /// The channel on which the admin command `restore` waits for the result of the restore. The command sets this
+    /// field after it has prepared the snapshot file. The field is cleared once the server has stopped.
     restore: Option<Sender<RestoreResult>>,
 }
 

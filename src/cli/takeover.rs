@@ -35,14 +35,15 @@ use crate::time::WallTime;
 /// Apache's `version-2` folder is then outdated.
 const USED: &str = "zoo-1.used";
 
-/// The name of a marker file that lets the next start finish an interrupted renaming. Outdated data is set aside by
-/// renaming the folder `zoo-1` in both `dataDir` and `dataLogDir`. The marker is written first, because the process may
-/// crash before both folders are renamed.
+/// The name of a marker file that exists while the server sets its outdated data aside. To do that, the server renames
+/// the folder `zoo-1` in both `dataDir` and `dataLogDir`. It writes the marker first. If the process crashes before
+/// both folders are renamed, the next start finds the marker and finishes the job.
 const SET_ASIDE: &str = "set-aside";
 
-/// The name of a file in `dataDir`. While an import replaces the data folder `zoo-1`, this file preserves two values of
-/// an ensemble member. The first is the member's accepted epoch. The second says whether the member is in doubt, which
-/// means that it may have lost acknowledged writes. For example, the file may contain `7 false`.
+/// The name of a file in `dataDir` that saves an ensemble member's accepted epoch during an import. The import replaces
+/// the data folder `zoo-1`, which normally holds that epoch. The file also records whether the member is in doubt,
+/// meaning that it may have lost acknowledged writes. For example, `7 false` means that the member has accepted epoch 7
+/// and is not in doubt.
 ///
 /// The file is needed from the time the old `zoo-1` is renamed until the new `zoo-1` is complete.
 const PROMISED: &str = "zoo-1.promised";
@@ -227,9 +228,9 @@ fn take_over(config: &Config, options: &Options, judged: &Judged, cut_at: Option
     if let Some(own) = judged.own {
         let prepare = || {
             if epochs.is_some() {
-                // Mark the member as in doubt if the imported data may lack acknowledged writes. There are two such
-                // cases. First, `--use version-2` can import data that is older than `zoo-1`. Second, `zoo-1` may
-                // already be in doubt, and importing newer data does not remove that doubt.
+                // Mark the member as in doubt if the imported data may lack acknowledged writes. This can happen in two
+                // cases. First, `--use version-2` can import data that is older than this server's own data in `zoo-1`.
+                // Second, the member may already be in doubt, and importing newer data does not remove that doubt.
                 let in_doubt = own.epochs.in_doubt || judged.apache.rank() < (own.epochs.current, own.zxid);
                 write_durably(data_dir, PROMISED, &format!("{} {in_doubt}", own.epochs.accepted.0))?;
             }
@@ -415,9 +416,9 @@ pub(super) fn import(args: &ImportArgs) -> ExitCode {
     })
 }
 
-/// Runs a command that may create files in this server's data folders (`zoo-1`). If the command runs as root, the
-/// server's user may be unable to open these files. So this function then changes their owner from root to the owner of
-/// the enclosing folder. It does so even if the command has failed.
+/// Runs `command`, then fixes the ownership of the files in this server's data folders (`zoo-1`). A command that runs
+/// as root creates files that the server's user may be unable to open. Each file that belongs to root is therefore
+/// given to the owner of the enclosing folder. This happens even if the command fails.
 fn with_folders(
     args: &ConfigArgs,
     command: impl FnOnce(&Config, &Options) -> Result<ExitCode, Failure>,
@@ -478,9 +479,9 @@ fn no_own_data(config: &Config) -> Failure {
     Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.display()), Some("check dataDir and dataLogDir"))
 }
 
-/// Lets the server's user open the files that root created in this server's `zoo-1` folders. Each `zoo-1` folder gets
-/// the owner of its parent (`dataDir` or `dataLogDir`). The files in it then get the folder's owner. Only files and
-/// folders that root owns are changed.
+/// Changes the owner of the files that root created in the `zoo-1` folders, so that the server can open them. Each
+/// `zoo-1` folder is given the same owner as its parent (`dataDir` or `dataLogDir`). Its files are then given the same
+/// owner as the folder. Files and folders that root does not own stay unchanged.
 fn give_to_owners(config: &Config) {
     for parent in [&config.storage.data_dir, &config.storage.data_log_dir] {
         let folder = config::folder(parent);

@@ -268,9 +268,9 @@ fn handle_response(shared: &Shared, header: &ReplyHeader, body: &[u8]) -> io::Re
 /// The first frames on a new connection: identities, watches, then queued requests.
 fn take_first_frames(state: &mut State) -> Vec<u8> {
     let mut out = Vec::new();
-    // Each auth response goes to the next caller in `pending_auths`. On a new connection, the client first resends the
-    // identities from earlier connections. No caller waits for the responses to those. Put a `None` at the front for
-    // each resent identity, so that later responses reach the right callers.
+    // Auth responses are matched to the callers in `pending_auths` in order. On a new connection, the client first
+    // resends the identities from earlier connections, and no caller waits for those responses. So put a `None` at the
+    // front for each resent identity. Later responses then reach the right callers.
     for _ in state.pending_auths.len()..state.identities.len() {
         state.pending_auths.push_front(None);
     }

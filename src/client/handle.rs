@@ -64,8 +64,8 @@ impl Client {
         Ok(Self { shared, thread: Mutex::new(Some(thread)) })
     }
 
-    /// Waits until the client has a session. Gives up once `timeout` has passed, but not before every server has been
-    /// tried.
+    /// Waits until the client has a session, or until `timeout` has passed. The client always tries every server before
+    /// it gives up, even if that takes longer than `timeout`.
     pub(super) fn wait_connected(&self, timeout: Duration) -> Result<(), ErrorKind> {
         let has_no_session =
             |state: &State| state.connection.is_alive() && state.credentials.session == SessionId::NONE;

@@ -115,8 +115,9 @@ pub(super) struct State {
     pub(super) unsent: Vec<u8>,
     /// All identities, to be sent again on each connection.
     pub(super) identities: Vec<Identity>,
-    /// One entry per unanswered `auth` request, with the channel to the caller that waits for the response. The entry
-    /// is `None` if the client itself resent the identity after a reconnect.
+    /// One entry per unanswered `auth` request. The entry holds the channel on which the caller waits for the response.
+    /// After a reconnect, the background thread resends all identities. No caller waits for those requests, so their
+    /// entries are `None`.
     pub(super) pending_auths: VecDeque<Option<Sender<Response>>>,
     pub(super) watches: Watches,
     pub(super) is_closing: bool,

@@ -61,8 +61,10 @@ impl AccessConfig {
 }
 
 /// Returns the enforced authentication schemes (Apache's `AuthenticationHelper`). A client must authenticate with at
-/// least one of them. The set is empty if authentication is optional. Fails if this server cannot enforce a setting,
-/// because ignoring the setting would admit unauthorized clients.
+/// least one of them. The set is empty if authentication is optional.
+///
+/// Returns an error if the configuration requires authentication that this server cannot enforce. Ignoring such a
+/// requirement would admit unauthorized clients.
 fn enforced_schemes(settings: &mut Settings, security: &SecurityConfig) -> Result<BTreeSet<String>, ConfigError> {
     let unprotected = |setting: &Setting, problem: String, advice: &str| {
         ConfigError::new(ErrorKind::Unprotected, problem, advice).key(&setting.key).at(Some(setting.place.clone()))

@@ -18,8 +18,7 @@ use crate::tls::{Connector, HostNames, Keys, TlsError};
 pub const PRIVATE_KEY: &str = "zoo.ssl.privateKey.location";
 
 /// The files that hold the system's trusted certificates on Debian, Red Hat, SUSE and Alpine. If no trust store is
-/// configured, this client uses the first of these files that it can read, whereas zkCli uses Java's default trust
-/// store.
+/// configured, this client uses the first readable file in this list. zkCli uses Java's default trust store instead.
 const SYSTEM_TRUST: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",

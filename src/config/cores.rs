@@ -123,8 +123,8 @@ impl Cores {
         })
     }
 
-    /// Assigns threads to the `available` cores, which must be in ascending order. `disk` is the core that handles the
-    /// interrupts of the log's disk, if there is exactly one.
+    /// Assigns threads to the `available` cores, which must be in ascending order. If a single core handles all
+    /// interrupts of the log's disk, `disk` is that core.
     ///
     /// # Panics
     /// If `available` is empty.

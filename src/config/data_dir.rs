@@ -107,8 +107,8 @@ pub fn take_initialize(data_dir: &Path) -> Result<bool, ConfigError> {
     }
 }
 
-/// Fails if this member may have lost its data, because its vote could elect a leader that lacks acknowledged writes
-/// (ZOOKEEPER-2325). Call this after [`prepare`].
+/// Fails if this member may have lost its data. Such a member must not vote, because it could help to elect a leader
+/// that lacks acknowledged writes (ZOOKEEPER-2325). Call this after [`prepare`].
 ///
 /// A member without data is assumed to have lost it, with two exceptions. The check passes if the operator has created
 /// the `initialize` file ([`take_initialize`]). It also passes if `db.autocreate` is true, which is the default.
@@ -149,9 +149,9 @@ pub fn check_voter(
 ///
 /// Call this function after [`prepare`].
 ///
-/// Returns true if the log is missing, but the operator has allowed the start by creating the `initialize` file.
-/// Normally, that file marks an empty server as a new member. Here the caller must not treat the member as new, because
-/// it may have lost writes with its log.
+/// Returns true if the server may start even though its log is missing. The operator allows this by creating the
+/// `initialize` file. That file normally marks an empty server as a new member. But if the result is true, the caller
+/// must not treat the server as new. The missing log may have contained writes.
 pub fn check_log(data_dir: &Path, data_log_dir: &Path, is_marked: bool) -> Result<bool, ConfigError> {
     let expected = folder(data_dir).join(LOG_EXPECTED);
     // This check also accepts a log segment that is in `dataDir` by mistake. The server detects that mistake later,
@@ -159,9 +159,10 @@ pub fn check_log(data_dir: &Path, data_log_dir: &Path, is_marked: bool) -> Resul
     if has_segment(data_log_dir) || has_segment(data_dir) {
         return Ok(false);
     }
-    // If the server crashes while it replaces an empty log with a leader's snapshot, no segment may remain. The log was
-    // empty, so nothing is lost and the server may start. We recognize this case by the snapshot's `.install` file. We
-    // also require some file in the log folder, because an empty folder could mean that `dataLogDir` is not mounted.
+    // In one case a missing log is harmless: the server crashed while replacing an empty log with a leader's snapshot.
+    // That can leave no segment, but it loses no record, so the server may start. The snapshot's `.install` file
+    // identifies this case. The log folder must also contain at least one file, because an empty folder could be an
+    // unmounted `dataLogDir`.
     let is_replaced = names(data_dir).iter().any(|name| installed_zxid(name).is_some());
     if is_replaced && !names(data_log_dir).is_empty() {
         return Ok(false);

@@ -8,25 +8,31 @@
 //! | `zoo.cfg.dynamic.next` | a newer proposed configuration with its version; removed when it is committed |
 //! | `zoo.cfg.bak` | a copy of zoo.cfg, made at every start as long as zoo.cfg itself lists the members |
 //!
-//! The server rewrites zoo.cfg when the first reconfiguration is committed. It removes the `server.N` lines and the
-//! other membership lines. If its own `server.N` line includes a client address, it also removes the client port. It
-//! keeps all other lines and, unlike Apache, also the comments.
+//! The server rewrites zoo.cfg when the first reconfiguration is committed. The rewrite removes the `server.N` lines
+//! and the other membership lines. It also removes the client port if this server's `server.N` line includes a client
+//! address.
+//!
+//! All other lines stay. Apache drops the comments, but this server keeps them.
 //!
 //! Each file is written under a temporary name, synced and renamed. The corresponding code in Apache is
 //! `QuorumPeerConfig.writeDynamicConfig`, `editStaticConfig` and `backupOldConfig`.
 //!
 //! # Where zoo.cfg cannot be changed
 //!
-//! In containers, zoo.cfg is often in a read-only folder. Both dynamic files then go to `dataDir`, under the same
-//! names. At startup the server compares the configurations next to zoo.cfg and in `dataDir`, and uses the newer one.
+//! In containers, zoo.cfg is often in a read-only folder. The server then saves the two `zoo.cfg.dynamic.*` files in
+//! `dataDir` instead, under the same names. At startup it looks in both folders, and uses the newer configuration.
 //!
 //! If zoo.cfg is a symbolic link, the server always saves a copy of the committed configuration in `dataDir`. The
 //! reason is that the link's target may be replaced at any time. Kubernetes does this when it updates a ConfigMap.
 //!
-//! A server that starts from a copy of a data volume on another machine must not connect to the original ensemble. To
-//! detect such a copy, each dynamic file in `dataDir` contains two member lists. One is the saved configuration, and
-//! the other is what zoo.cfg listed when the file was written ([`IN_ZOO_CFG`]). At startup, the server ignores the file
-//! if the addresses in the current zoo.cfg match neither list.
+//! An operator may copy a data volume to another machine and start a server from it. That server must not connect to
+//! the original ensemble, so it has to detect the copy.
+//!
+//! For this purpose, each dynamic file in `dataDir` contains two member lists. The first is the saved configuration.
+//! The second holds the members that zoo.cfg listed when the file was written ([`IN_ZOO_CFG`]).
+//!
+//! At startup, the server compares both lists with the addresses in the current zoo.cfg. If neither list matches, the
+//! server treats the file as a copy and ignores it.
 //!
 //! # A crash between two operations
 //!
@@ -55,7 +61,7 @@ pub enum ConfigFiles {
     None,
     /// The membership is listed in this zoo.cfg. The first reconfiguration moves it to a dynamic file.
     Static(PathBuf),
-    /// The membership is saved in a dynamic file. The path is that of the zoo.cfg that points to the dynamic file.
+    /// The membership is saved in a dynamic file, to which zoo.cfg points. This variant holds the path of zoo.cfg.
     Dynamic(PathBuf),
 }
 
@@ -69,12 +75,12 @@ impl ConfigFiles {
     }
 }
 
-/// Prefix of the comment line that stores this server's own `server.N` line in a dynamic file. A server that is not in
-/// the configuration still needs the addresses in that line to start.
+/// Prefix of a comment in a dynamic file. The comment stores this server's own `server.N` line while this server is not
+/// in the configuration. The server still needs the addresses from that line at startup.
 const NOT_A_MEMBER: &str = "# not a member: ";
 
-/// Prefix of a comment line in a dynamic file. These comments preserve the `server.N` lines that zoo.cfg contained when
-/// the dynamic file was written.
+/// Prefix of the comment lines in a dynamic file that hold a copy of zoo.cfg's `server.N` lines. The copy is made when
+/// the dynamic file is written. At startup, it helps to detect a data volume that came from another machine.
 const IN_ZOO_CFG: &str = "# in zoo.cfg: ";
 
 /// Base name of the dynamic files if the server has no zoo.cfg.
@@ -88,15 +94,16 @@ pub(super) struct DynamicFiles {
     /// The base path of the dynamic files in `dataDir`, for example `<dataDir>/zoo.cfg`. Each file's path is this path
     /// plus a suffix.
     in_data_dir: PathBuf,
-    /// The `server.N` lines of zoo.cfg, formatted as comments and appended to each dynamic file in `dataDir`.
-    /// `is_foreign` later compares them with the current zoo.cfg, to detect a `dataDir` that was copied from another
-    /// machine.
+    /// The `server.N` lines of zoo.cfg, formatted as comments. They are appended to each dynamic file in `dataDir`, to
+    /// record what zoo.cfg said when the file was written. `is_foreign` later compares these comments with the current
+    /// zoo.cfg. That is how it detects a `dataDir` that was copied from another machine.
     comments: String,
     saved: Mutex<Saved>,
 }
 
-/// `committed` and `last_seen` are the versions of the configurations that are saved on disk. `own` is this server's
-/// `server.N` line, from the newest configuration that lists this server.
+/// Describes the configurations that are saved on disk. `committed` is the version of the committed configuration, and
+/// `last_seen` is the version of the proposed one. `own` is this server's `server.N` line, from the newest
+/// configuration that lists this server.
 #[derive(Debug)]
 struct Saved {
     own: Member,
@@ -135,9 +142,9 @@ pub(super) fn versions(static_file: &Path) -> Vec<(i64, PathBuf)> {
     entries.filter_map(|entry| version(entry.path())).collect()
 }
 
-/// Whether this dynamic file came with a volume that was copied from another machine. The file contains two member
-/// lists: the saved configuration, and the members that zoo.cfg had when the file was written. The file counts as
-/// copied if the addresses in the current zoo.cfg match neither list.
+/// Whether this dynamic configuration file came with a volume that was copied from another machine. The file contains
+/// two member lists. One is the saved configuration, and the other shows the members in zoo.cfg when the file was
+/// written. The file counts as copied if the addresses in the current zoo.cfg match neither list.
 pub(super) fn is_foreign(file: &Path, my_id: ServerId, in_zoo_cfg: &Membership) -> bool {
     let Ok(text) = fs::read_to_string(file) else { return false };
     let before: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix(IN_ZOO_CFG)).collect();
@@ -155,9 +162,9 @@ pub(super) fn own_line(file: &Path) -> Option<(String, String)> {
 }
 
 impl DynamicFiles {
-    /// Creates the store for a server that starts with the committed configuration `committed` and the proposed
-    /// configuration `last_seen`. `own` is this server's `server.N` line. The line comes from `committed` or
-    /// `last_seen`, or from an earlier configuration if neither lists the server.
+    /// Creates the store at startup. `committed` is the committed configuration, and `last_seen` is the proposed one.
+    /// `own` is this server's `server.N` line, taken from one of the two. If neither lists this server, the line comes
+    /// from an earlier configuration.
     pub(super) fn new(
         files: &ConfigFiles,
         data_dir: &Path,
@@ -247,9 +254,9 @@ impl DynamicFiles {
         Ok(())
     }
 
-    /// Uses `save` to write next to zoo.cfg, and falls back to `dataDir` if that fails. Returns `Ok(None)` if the first
-    /// attempt succeeded. Returns `Ok(Some(reason))` after a fallback, where `reason` explains why the fallback was
-    /// needed.
+    /// Calls `save` to write into the folder of zoo.cfg. If that fails, calls `save` again to write into `dataDir`.
+    /// Returns `Ok(None)` if the first attempt succeeded. After a fallback to `dataDir`, returns `Ok(Some(reason))`
+    /// with the reason for the fallback.
     ///
     /// The second argument of `save` says whether `save` may change zoo.cfg. It is true only for the first attempt.
     fn save_somewhere(&self, save: impl Fn(&Path, bool) -> Result<(), String>) -> Result<Option<String>, String> {

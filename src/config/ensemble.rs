@@ -1,8 +1,10 @@
 //! Parsing of the membership keys in zoo.cfg: `server.N`, `group.N`, `weight.N`, `version`.
 //!
-//! The `quorum` module defines the types and the syntax of `server.N`. The lines are read here so that errors can cite
-//! the line and the key. `group.N = a:b:c` and `weight.N = w` enable hierarchical quorums, where every participant is
-//! in exactly one group. The rules follow Apache's `QuorumPeer.QuorumServer`, `QuorumMaj` and `QuorumHierarchical`.
+//! This module reads the lines, so that an error can name the line and the key. The types and the syntax of `server.N`
+//! are defined in the `quorum` module.
+//!
+//! `group.N = a:b:c` and `weight.N = w` enable hierarchical quorums, where every participant is in exactly one group.
+//! The rules follow Apache's `QuorumPeer.QuorumServer`, `QuorumMaj` and `QuorumHierarchical`.
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,12 @@
 //! Reads the shell scripts next to zoo.cfg in which many operators keep their JVM flags ([`NAMES`]). Apache's start
 //! scripts load these files with the shell's `source` command.
 //!
-//! No shell is run. Plain assignments are evaluated, with variables and quotes as in
-//! `export JVMFLAGS="$JVMFLAGS -Dkey=value"`. A command substitution such as `$(hostname)` is replaced by the
-//! placeholder [`UNKNOWN`], so that the other flags of the assignment still apply. Every line that is not a plain
-//! assignment is reported, so that the operator can move any flags in that line elsewhere.
+//! This module does not run a shell. It evaluates only plain assignments, which may contain variables and quotes:
+//! `export JVMFLAGS="$JVMFLAGS -Dkey=value"`. If a line is not a plain assignment, the module reports it, so that the
+//! operator can move that line's flags elsewhere.
+//!
+//! An assignment may contain a command substitution such as `$(hostname)`. The module replaces the substitution with
+//! the placeholder [`UNKNOWN`], so that the assignment's other flags still apply.
 
 use std::collections::{BTreeMap, BTreeSet};
 

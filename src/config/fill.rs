@@ -31,9 +31,10 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// too many concurrent handshakes slow each other down until they time out.
 const HANDSHAKES_MAX_DEFAULT: u32 = 4096;
 
-/// The length limit for log records is never lower than this value. The value is high because a record can be much
-/// longer than its request. For example, a closeSession request is short, but its record lists all ephemerals of the
-/// session. A record also has a header, and may hold the path of a sequential znode or a stat for each part of a multi.
+/// Lower bound for the length limit of log records. The value is high because a record can be much longer than its
+/// request. For example, a closeSession request is short, but its record lists all ephemerals of the session.
+///
+/// A record also has a header. It may also hold the path of a sequential znode, or a stat for each part of a multi.
 const RECORD_LEN_MIN: usize = 8 << 20;
 
 /// Returns the maximum length of a transaction, in bytes. The limit ensures that Apache's servers can read every log

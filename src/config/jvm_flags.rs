@@ -134,7 +134,7 @@ impl Flags {
         settings(&self.all).map(|(flag, key, value)| (key, value, self.place(flag)))
     }
 
-    /// Fails if a script may turn on one of the `PROTECTIONS`, but this server cannot tell for sure. For example, the
+    /// Fails if this server cannot tell whether a startup script turns on one of the `PROTECTIONS`. For example, the
     /// flag may be inside an `if`, which only a shell can evaluate. Without this check, the server could miss the flag
     /// and run unprotected.
     ///

@@ -91,8 +91,11 @@ pub(super) fn read_with_default(
     listen(settings, port, number.unwrap_or_else(|| default_port.into()), host)
 }
 
-/// Builds a listen address: checks that `number` is a valid TCP port, and resolves `host`. `port` is the name of the
-/// key that set `number`, for the error message.
+/// Builds a listen address from the port `number` and `host`. Fails if `number` is not a valid TCP port, or if `host`
+/// cannot be resolved.
+///
+/// `port` is the name of the setting that `number` came from, such as `clientPort`. It is used only for the error
+/// message.
 fn listen(
     settings: &mut Settings,
     port: &'static str,

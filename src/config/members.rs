@@ -1,6 +1,7 @@
-//! Finds the members at startup: in zoo.cfg, in the dynamic file that it names, or in files that a reconfiguration left
-//! in `dataDir` (see [`dynamic`]). The server uses the newest committed configuration. It also loads a newer proposed
-//! configuration, if there is one.
+//! Finds the ensemble's members at startup. They can be listed in zoo.cfg, or in the dynamic configuration file that
+//! zoo.cfg names. A reconfiguration may also have saved them in `dataDir` (see [`dynamic`]).
+//!
+//! The server uses the newest committed configuration. It also loads a newer proposed configuration, if there is one.
 
 use std::path::{Path, PathBuf};
 
@@ -34,8 +35,9 @@ pub(super) struct Own {
     pub(super) member: Member,
     pub(super) line: MemberLine,
     /// Whether `clientPort` in zoo.cfg overrides the client address in `line`. This is true while the committed
-    /// configuration does not list this server, for example while the server is joining. The two values may then differ
-    /// without being a mistake, because zoo.cfg is updated only when a configuration is committed.
+    /// configuration does not list this server, for example while the server is joining. `line` then comes from another
+    /// source, such as a proposed configuration. zoo.cfg is updated only when a configuration is committed, so it is no
+    /// mistake if `clientPort` and `line` differ.
     pub(super) defers_to_client_port: bool,
 }
 
@@ -185,9 +187,9 @@ fn of_dynamic_file(file: &Path, version: Option<i64>) -> Result<Vec<MemberLine>,
     Ok(lines)
 }
 
-/// Returns the newest usable dynamic configuration file in `dataDir`. The file must be newer than `version`, which is
-/// the configuration version of zoo.cfg. A newer file can still be unusable, for example because reconfiguration is
-/// disabled. This function then adds a notice to `settings`.
+/// Returns the newest usable dynamic configuration file in `dataDir`. It considers only files that are newer than
+/// `version`, the configuration version of zoo.cfg. If it has to ignore such a file, it adds a notice to `settings`.
+/// That happens, for example, when reconfiguration is disabled.
 fn saved_in_data_dir(
     settings: &mut Settings,
     in_data_dir: &Path,
@@ -225,8 +227,8 @@ fn saved_in_data_dir(
 /// ZOOKEEPER-3829, they wrote this file at the start of an epoch, even without `reconfigEnabled`, and never removed it.
 /// Such a leftover file changes no members. It can be recognized by its version, which is a zxid with counter 0.
 ///
-/// If the committed configuration has no version, this function ignores a leftover file. Otherwise it treats the file
-/// like any other proposed configuration.
+/// This function ignores such a leftover file only if the committed configuration has no version. If it has one, the
+/// leftover file counts as a normal proposed configuration.
 fn proposed<'a>(
     committed: &[MemberLine],
     places: impl Iterator<Item = &'a Path>,

@@ -1,7 +1,7 @@
 //! Warnings about a valid configuration, such as ignored keys and adjusted values.
 //!
-//! The warnings are logged once at startup. Keys with the same kind of warning share a log line, because an old Apache
-//! zoo.cfg may have dozens of them.
+//! The warnings are logged once at startup. An old Apache zoo.cfg may have dozens of keys that cause the same kind of
+//! warning. Such keys are therefore listed together in one log line.
 
 use super::error::Location;
 

@@ -68,8 +68,8 @@ impl<'a> LogicalLines<'a> {
             let (natural, ended) = self.natural_line()?;
             self.last_line = self.line - usize::from(ended);
             let natural = trim_start(natural);
-            // As in Java, skip blank lines and comments as long as `text` is empty. `text` is still empty after a first
-            // line that contains only `\`, so the skipping continues after such a line.
+            // Skip blank lines and comments until the entry has some text. A first line that contains only `\` adds no
+            // text. So blank lines and comments after it are skipped too, as in Java.
             if text.is_empty() {
                 begin = self.line - usize::from(ended);
                 if natural.is_empty() || natural[0] == b'#' || natural[0] == b'!' {
@@ -83,8 +83,8 @@ impl<'a> LogicalLines<'a> {
             }
             text.extend_from_slice(&natural[..natural.len() - 1]);
             if self.position == self.bytes.len() {
-                // Java produces an empty entry for a last line that holds only a backslash. The exception is a line
-                // that ends in `\r\n`.
+                // The file ends with a line continuation. If the last line holds only the backslash, match Java:
+                // produce no entry if the file ends in `\r\n`, and an empty entry otherwise.
                 return (!text.is_empty() || !self.bytes.ends_with(b"\r\n")).then_some((text, begin));
             }
         }

@@ -24,8 +24,8 @@ pub struct QuorumConfig {
     pub standalone_enabled: bool,
     /// The files in which a reconfiguration saves the membership.
     pub config_files: ConfigFiles,
-    /// The members that zoo.cfg lists. This list is kept even if the server uses a newer configuration from a dynamic
-    /// file. The server compares the list with that file, to detect a file that was copied from another machine.
+    /// The members that zoo.cfg lists, even if the server runs with a newer configuration from a dynamic file. The
+    /// server uses this list to detect a dynamic file that was copied from another machine.
     pub in_zoo_cfg: Option<Membership>,
     /// This server's id.
     pub my_id: i64,
@@ -76,8 +76,8 @@ pub struct QuorumTuning {
     pub notification_min_ms: u32,
     /// `fastleader.maxNotificationInterval`, milliseconds.
     pub notification_max_ms: u32,
-    /// `leader.maxTimeToWaitForEpoch`, in milliseconds. A new leader waits for a quorum before it chooses its epoch.
-    /// Once it has waited this long, it steps down as soon as it sees a voter in another election. With `None`, only
+    /// `leader.maxTimeToWaitForEpoch`, in milliseconds. A new leader needs a quorum before it can choose its epoch. If
+    /// it still has none after this time, it steps down as soon as a voter starts another election. With `None`, only
     /// the other timeouts apply.
     pub epoch_wait_max_ms: Option<u32>,
     /// `leaderServes`: whether clients may connect to the leader.
@@ -271,9 +271,9 @@ pub(super) fn read(
         );
     }
     let own = my_id.map(|id| members.own(id, multi_address)).transpose()?.flatten();
-    // A configuration with one participant usually means a standalone server. The exception is a server that the
-    // configuration does not list, because it is still joining or was removed. Such a server has a copy of the
-    // ensemble's data. If it ran standalone, clients could change that copy.
+    // If the configuration has only one participant, this server usually runs standalone. But it must not do so if it
+    // is not listed in that configuration (`is_other`). It is then still joining an ensemble, or was removed from one,
+    // and holds a copy of the ensemble's data. If it ran standalone, clients could change that copy.
     let is_other = own.as_ref().is_some_and(|own| !ensemble.members.contains_key(&own.member.id));
     let is_alone = participants == 0 || (participants == 1 && keys.standalone_enabled && !is_other);
     if is_alone && observers > 0 {

@@ -4,8 +4,8 @@
 //! `X509AuthenticationProvider`, `ServerCnxnFactory`, `SaslServerCallbackHandler`, `SASLAuthenticationProvider`,
 //! `ProviderRegistry` and `ZooKeeperServer` (its method `isSaslSuperUser`).
 //!
-//! Settings that request unsupported protection (revocation lists, Kerberos, Java classes) are errors. Ignoring them
-//! would admit unauthorized clients.
+//! This server does not support revocation lists, Kerberos or custom Java classes. A setting that asks for one of them
+//! is an error, because ignoring it could admit unauthorized clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -382,8 +382,8 @@ fn client_auth(settings: &mut Settings) -> Result<ClientAuth, ConfigError> {
     }
 }
 
-/// Returns the TLS versions that `ssl.enabledProtocols` lists. If that key is not set, returns TLS 1.2 and 1.3, unless
-/// `ssl.protocol=TLSv1.2` restricts the result to TLS 1.2.
+/// Returns the TLS versions that `ssl.enabledProtocols` lists. Without that setting, `ssl.protocol` decides: the value
+/// `TLSv1.2` allows only TLS 1.2. In all other cases, both TLS 1.2 and TLS 1.3 are allowed.
 pub(super) fn protocols(settings: &mut Settings) -> Result<Vec<Protocol>, ConfigError> {
     let one = settings.text("ssl.protocol");
     let Some(setting) = settings.text("ssl.enabledProtocols").or_else(|| one.filter(|one| one.value == "TLSv1.2"))

@@ -1,8 +1,8 @@
 //! Collects the settings from the configuration file and the command line in one table. Values are parsed as in Java.
 //!
-//! Keys are stored without the `zookeeper.` prefix. Apache's server turns every key that it does not parse itself into
-//! the system property `zookeeper.<key>`, so both spellings are equivalent. The last value wins, and the command line
-//! overrides the file.
+//! A key means the same with and without the `zookeeper.` prefix, so the table stores keys without it. This matches
+//! Apache's server, which turns every key that it does not parse itself into the system property `zookeeper.<key>`. If
+//! a key is set several times, the last value wins. The command line overrides the file.
 //!
 //! Apache parses its own keys strictly: a malformed number aborts startup. It parses system properties leniently: a
 //! malformed value is ignored. This server does the same, and adds a notice in the lenient case.
@@ -149,7 +149,8 @@ impl Settings {
         self.notices.extend(notices);
     }
 
-    /// The error for a missing required key. It cites the line with a misspelling of the key, if there is one.
+    /// Builds the error for a required key that is missing. If the operator seems to have misspelled the key, the error
+    /// points to the misspelled line.
     pub(super) fn missing(&self, key: &str, problem: &str, advice: &str) -> ConfigError {
         let error = |advice: String, place| ConfigError::new(ErrorKind::Missing, problem, advice).key(key).at(place);
         match self.misspelling_of(key) {

@@ -41,11 +41,12 @@ use crate::quorum::{Membership, PeerType};
 use crate::time::Instant;
 use crate::wire::election::{NOTIFICATION_VERSION, Notification, ServerState};
 
-/// Maximum number of queued messages. It exceeds the number of members, so only unknown peers can fill the queue.
+/// The maximum number of queued messages. The queue holds at most one message per peer, and an ensemble has far fewer
+/// members than this. So the queue can fill up only with messages to unknown peers.
 const SENDS_MAX: usize = 1024;
 
-/// The longest wait before this server resends its vote, after it has heard of a leader that it cannot join yet. The
-/// replies to the vote show whether that leader has gained a quorum in the meantime.
+/// This server may hear of a leader that it cannot join yet. It then resends its vote after at most this time. The
+/// replies show whether that leader has gained a quorum in the meantime.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
 /// The zxid that a server sends when its vote must not count. Such a server supports no candidate, and can only join an
@@ -105,8 +106,8 @@ pub struct Outcome {
     pub vote: Vote,
     /// The servers whose votes formed the quorum.
     pub supporters: BTreeSet<ServerId>,
-    /// The leader's epoch, as reported in the votes of other servers. It is set only if this server joins an existing
-    /// leader that a quorum of other servers has already accepted. Otherwise it is 0.
+    /// The leader's epoch, as reported in the votes of other servers. It is known only when this server joins late,
+    /// after a quorum of other servers has already accepted the leader. In all other cases it is 0.
     pub reported_epoch: Epoch,
 }
 
@@ -156,8 +157,8 @@ pub struct Election {
     promised: Epoch,
     /// Set while this server is *listening*: it collects the other servers' votes before it votes itself.
     listening: Option<Listening>,
-    /// The best candidate that the other servers reported while this server was collecting their votes (see
-    /// `listening`). This server never votes for a worse candidate.
+    /// The best candidate that the other servers reported while this server was listening. This server uses that
+    /// candidate as its initial vote, so it never votes for a worse one.
     pledge: Option<Vote>,
     proposal: Vote,
     /// The vote that won the last election. The server sends it to its peers while it is leading or following.
@@ -172,11 +173,13 @@ pub struct Election {
     is_early: bool,
     resend_at: Instant,
     interval_ms: u64,
-    /// The peers that voted for a worse candidate and were therefore sent this server's proposal again. Each peer gets
-    /// only one such reminder. Otherwise two servers with different configurations would remind each other forever.
+    /// The peers that this server has already reminded of its proposal. When a peer votes for a worse candidate, this
+    /// server sends it the proposal again, but only once. Otherwise two servers with different configurations would
+    /// remind each other forever.
     reminded: BTreeSet<ServerId>,
-    /// The peers that voted in an older round and got this server's proposal in reply. The value is the round of the
-    /// peer's vote. This server replies only once for each such round, to avoid an endless exchange.
+    /// Records which peers have already received a reply to an outdated vote. When a peer votes in an older round, this
+    /// server replies with its own proposal, and stores the peer's round here. It replies only once per peer and round,
+    /// to avoid an endless exchange.
     ///
     /// Suppose that a peer does not know this server as a voter. That peer answers every proposal with its own vote,
     /// but never leaves its old round. Without the limit, each of these votes would trigger another reply.
@@ -297,8 +300,8 @@ impl Election {
         self.told.remove(&peer);
         if self.state == Some(ServerState::Looking) && self.voters.contains(&peer) && peer != self.options.my_id {
             self.send(peer);
-            // Check again whether the election may skip `finalizeWait`. This peer is now reachable, and it may propose
-            // a better candidate.
+            // Check again whether the election may end early, without waiting for `finalizeWait`. This peer is now
+            // reachable, and it may propose a better candidate.
             self.evaluate(now);
         }
     }
@@ -322,8 +325,8 @@ impl Election {
         }
     }
 
-    /// Sets the committed configuration, and the proposed one if that is newer. A looking server starts a new round if
-    /// the members changed.
+    /// Sets the committed configuration. Also sets `last_seen`, the proposed configuration, if it is newer than the
+    /// committed one. If the members have changed, a server that is looking for a leader starts a new round.
     pub fn set_membership(&mut self, now: Instant, committed: Arc<Membership>, last_seen: Option<Arc<Membership>>) {
         let same = self.membership.same_members(&committed);
         let has_other_vote = self.adopt(committed, last_seen);
@@ -349,7 +352,8 @@ impl Election {
         (self.state == Some(ServerState::Looking)).then(|| self.final_at.unwrap_or(resend_at))
     }
 
-    /// Once the timer has expired, either ends the election with the proposed candidate as leader, or resends the vote.
+    /// Handles the election timer, if it has expired. If a quorum supports this server's vote, the election ends and
+    /// that vote's candidate becomes the leader. Otherwise this server resends its vote.
     pub fn tick(&mut self, now: Instant) {
         if self.timer().is_none_or(|at| now < at) {
             return;
@@ -363,8 +367,8 @@ impl Election {
             let is_rejected =
                 self.voters.contains(&self.proposal.leader) && !self.membership.is_participant(self.proposal.leader);
             if is_rejected {
-                // The candidate that this server supports is a voter only in the proposed configuration, not in the
-                // committed one. Some voters reject such a candidate, so this round may never end. Start a new one.
+                // Start a new round, because this one may never end. Our candidate is a voter in the proposed
+                // configuration, but not in the committed one. Some voters reject such a candidate.
                 self.begin_round(now);
             }
             self.interval_ms = interval_ms;
@@ -449,10 +453,11 @@ impl Election {
         restarts
     }
 
-    /// Whether the version of `membership` is plausible, so that this server may adopt the configuration from a single
-    /// vote. A version is a zxid, and it is implausible if its epoch is far beyond this server's epoch. After adopting
-    /// such a version, the server would ignore every real reconfiguration as outdated. A server without a history
-    /// accepts any version, because it may join any ensemble.
+    /// Whether the version of `membership` is plausible enough to adopt the configuration from a single vote. A version
+    /// is a zxid, and it is implausible if its epoch is far above this server's epoch. If the server adopted such a
+    /// version, it would ignore every real reconfiguration as outdated.
+    ///
+    /// A server without a history accepts any version, because it may join any ensemble.
     fn is_version_in_reach(&self, membership: &Membership) -> bool {
         let own = u32::try_from(self.own.peer_epoch).unwrap_or(0);
         own == 0 || Zxid(membership.version).epoch().is_in_reach_of(Epoch(own))
@@ -518,8 +523,8 @@ impl Election {
 
     /// Queues a notification to the server `to`, with this server's current vote.
     ///
-    /// A vote with the zxid `LOST` is sent with round 0, to make the peers reply. This server sends such a vote when it
-    /// may have lost its data and needs to learn the peers' votes. Round 0 is older than every real round, and a
+    /// A server that may have lost its data votes with the zxid `LOST`, and needs to learn its peers' votes. To make
+    /// the peers reply, it sends that vote with round 0. This works because round 0 is older than every real round. A
     /// looking peer always replies to a vote from an older round.
     fn send(&mut self, to: ServerId) {
         let vote = self.vote();
@@ -527,8 +532,8 @@ impl Election {
             state: self.state(),
             leader: vote.leader,
             zxid: vote.zxid,
-            // A `LOST` vote is sent with round 0. Peers that are looking for a leader then consider it outdated, and
-            // reply with their own votes.
+            // If this server's vote must not count (its zxid is `LOST`), send the vote with round 0. Peers that are
+            // looking for a leader then consider the vote outdated, and reply with their own votes.
             election_epoch: if vote.zxid == LOST { 0 } else { vote.election_epoch },
             peer_epoch: vote.peer_epoch,
             version: NOTIFICATION_VERSION,
@@ -565,9 +570,11 @@ impl Election {
 
     /// Counts the vote of an observer that the proposed configuration turns into a voter.
     ///
-    /// An observer leaves the election as soon as it receives a vote in which the sender names itself as candidate. The
-    /// observer's last notification may therefore have the state `Observing`, and must still count as a vote.
-    /// Otherwise, the candidate would wait for the observer's vote, while the observer waits for the candidate to lead.
+    /// Such an observer may already report the state `Observing`, but its notification must still count as a vote. An
+    /// observer leaves the election as soon as it receives a candidate's own vote, in which the candidate names itself.
+    /// The observer then waits for that candidate to lead. If the candidate kept waiting for the observer's vote, both
+    /// would wait forever.
+    ///
     /// Seed 947 of the simulator found this deadlock.
     ///
     /// An `Observing` notification from a voter of the committed configuration is ignored.
@@ -638,17 +645,21 @@ impl Election {
     }
 
     /// Returns the candidate that this server considers after receiving `vote`. Normally that is the candidate named in
-    /// `vote`. The exception applies if this server is a new voter: a voter in the proposed configuration, but not yet
-    /// in the committed one. This server may then name itself, if its history is newer than the history of the
-    /// candidate in `vote`.
+    /// `vote`.
     ///
-    /// This exception prevents a deadlock. Normally, such a new voter does not name itself, as in Apache's `getInitId`.
-    /// But suppose that it logged the reconfiguration record, and the old leader then lost that record. The new voter
-    /// now has a newer history than every candidate, so it cannot follow any of them. If the quorum needs the new
-    /// voter, no candidate can establish an epoch. The new voter must therefore become a candidate itself.
+    /// There is one exception, for a *new voter*: a server that votes in the proposed configuration, but not yet in the
+    /// committed one. A new voter may name itself if its history is newer than that of the candidate in `vote`.
     ///
-    /// This server names itself only in every second election round, because voters that do not know the proposed
-    /// configuration reject it. In the other rounds it considers the candidate in `vote`, as usual.
+    /// This exception prevents a deadlock. Suppose that the new voter logged the reconfiguration record, and the old
+    /// leader then lost that record. The new voter now has a newer history than every candidate, so it cannot follow
+    /// any of them. If the quorum needs the new voter, no candidate can establish an epoch.
+    ///
+    /// The only way out is for the new voter to become a candidate itself. Outside this exception, a new voter does not
+    /// name itself, as in Apache's `getInitId`.
+    ///
+    /// The new voter names itself only in every second election round. In the other rounds it considers the candidate
+    /// in `vote`, as usual. It alternates because some voters may not know the proposed configuration, and they would
+    /// reject it as a candidate.
     fn answer_candidate(&self, vote: Vote) -> Vote {
         let my_id = self.options.my_id;
         let is_next_voter = self.last_seen.as_deref().is_some_and(|next| next.is_participant(my_id))
@@ -678,9 +689,9 @@ impl Election {
     /// Counts the vote of a server that already has a leader (`receivedFollowingNotification`).
     fn count_established(&mut self, now: Instant, from: ServerId, vote: Vote) {
         if vote.election_epoch == self.round {
-            // Like Apache, store the vote as if it had arrived in the old notification format (version 0).
-            // `agrees_with` then ignores the epoch when it compares this vote with a new-format vote from a server that
-            // already has a leader.
+            // Like Apache, mark the stored vote as version 0, the old notification format. This relaxes later
+            // comparisons with new-format votes from servers that already have a leader. `agrees_with` then requires
+            // only the same leader, and ignores the epoch.
             self.votes.insert(from, Vote { version: 0, ..vote });
             let supporters = self.supporters(&self.votes, &vote);
             if self.is_following(&supporters) && self.leads_itself(&self.votes, &vote) {
@@ -688,8 +699,8 @@ impl Election {
                 return;
             }
         }
-        // `established` collects votes from this round and from all others. Votes from different rounds count toward
-        // the same quorum (ZOOKEEPER-1732).
+        // Also record the vote in `established`, which keeps votes regardless of their election round. Servers that
+        // follow the same leader can therefore form a quorum even if their rounds differ (ZOOKEEPER-1732).
         self.established.insert(from, vote);
         let supporters = self.supporters(&self.established, &vote);
         if self.is_following(&supporters) && self.leads_itself(&self.established, &vote) {
@@ -728,18 +739,19 @@ impl Election {
 
     /// Whether a leader has enough supporters for this server to join it.
     ///
-    /// During a reconfiguration, the supporters need to form a quorum in only one configuration, the old or the new.
-    /// The other configuration may need this server to reach its quorum. If this server waited for both quorums, it
-    /// could therefore wait forever (seed 332 of the simulator). Joining early is safe, because the leader itself still
-    /// needs both quorums.
+    /// During a reconfiguration, a quorum of either the old or the new configuration is enough. Waiting for both
+    /// quorums could take forever, because one of them may be incomplete until this server joins. Seed 332 of the
+    /// simulator found that case. Joining early is safe, because the leader itself still needs both quorums.
     fn is_following(&self, supporters: &BTreeSet<ServerId>) -> bool {
         let decides = |membership: &Membership| membership.contains_quorum(supporters.iter().copied());
         decides(&self.membership) || self.last_seen.as_deref().is_some_and(decides)
     }
 
-    /// Computes [`Outcome::reported_epoch`]. Only the other servers in `supporters` that already have a leader count.
-    /// If they form a quorum, the result is the lowest epoch that they report, and otherwise it is 0. A single server
-    /// that claims too high an epoch therefore cannot raise the result.
+    /// Computes [`Outcome::reported_epoch`], the leader's epoch as reported by other servers.
+    ///
+    /// This function looks at the `supporters` that already have a leader, leaving out this server. If they form a
+    /// quorum, it returns the lowest epoch that they report. Otherwise it returns 0. Taking the lowest epoch means that
+    /// a single server cannot raise the result with a false claim.
     fn reported_epoch(&self, supporters: &BTreeSet<ServerId>) -> Epoch {
         let vote_of = |id: &ServerId| self.established.get(id).or_else(|| self.votes.get(id));
         let votes =
@@ -769,9 +781,9 @@ impl Election {
         (self.is_unproven, self.listening, self.pledge) = (false, None, None);
         let outcome = Outcome { leader: vote.leader, role, vote, supporters: supporters.clone(), reported_epoch };
         self.actions.push_back(ElectionAction::Elected(outcome));
-        // Send the outcome to all voters, so that those that are still looking learn who leads. There is a second
-        // reason: when a peer reconnects, we resend our last message to it. That message should be the outcome, because
-        // our last vote might name a candidate that nobody follows.
+        // Send the outcome to all voters, for two reasons. First, voters that are still looking learn who leads.
+        // Second, the outcome becomes our last message, which we resend whenever a peer reconnects. Otherwise we would
+        // resend our last vote, which might name a candidate that nobody follows.
         for peer in self.voters.iter().copied().filter(|peer| *peer != self.options.my_id).collect::<Vec<_>>() {
             self.send(peer);
         }

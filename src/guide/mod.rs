@@ -2,9 +2,9 @@
 //!
 //! Operators start with [`operating`] or [`migrating`]. Maintainers start with [`architecture`].
 
-// The `#[doc]` lines below make the links between guides work in rustdoc. Each guide defines its links at its end, but
-// those definitions point to Markdown files in the repository. The definitions here come first and therefore override
-// them.
+// The `#[doc]` lines below make the links between guides work in rustdoc. Each guide ends with link definitions that
+// point to Markdown files, which rustdoc cannot follow. The `#[doc]` lines define the same links with rustdoc paths.
+// These lines come before the guide's text, and Markdown uses the first definition of a link.
 
 #[doc = "[configuration guide]: crate::guide::configuration"]
 #[doc = ""]

@@ -41,16 +41,17 @@ const ACCEPTS_AT_ONCE: u32 = 8;
 /// the amount of data that one TLS key encrypts.
 const REQUESTS_MAX: u32 = 1000;
 
-/// The pause before each TLS handshake. It limits the rate of handshakes, which are expensive. Otherwise a flood of
-/// them would keep the thread too busy to accept connections. During a flood, most connections are evicted while they
-/// still wait for their handshake.
+/// The pause before each TLS handshake, which limits the rate of handshakes. Handshakes are expensive, so a flood of
+/// them would otherwise keep the thread too busy to accept connections. During a flood, connections queue up for their
+/// handshake. The server closes most of them before the handshake starts, to make room for new ones.
 const HANDSHAKE_PAUSE: Duration = Duration::from_millis(1);
 
 /// The number of file descriptors that HTTP connections must leave free for the transaction log. The server stops if
 /// the log cannot open a file.
 ///
-/// ZooKeeper client connections must leave a reserve too, and theirs is one third larger. When descriptors run short,
-/// ZooKeeper clients are therefore refused first, and HTTP health checks can still connect.
+/// When descriptors run short, the server refuses ZooKeeper clients first, so that HTTP health checks can still
+/// connect. To achieve this, ZooKeeper client connections must leave one third more descriptors free than HTTP
+/// connections do.
 fn files_reserved(files_max: u64) -> u64 {
     (files_max / 16 * 3).min(96)
 }
@@ -93,9 +94,11 @@ pub(super) async fn run(port: Port, context: Arc<Context>) {
     }
 }
 
-/// Keeps a new socket from using one of the reserved file descriptors (see `files_reserved`). A socket outside the
-/// reserve is returned unchanged. Otherwise, this function closes another connection and tries to move the socket to
-/// the freed descriptor. It returns `None` if that attempt fails.
+/// Makes sure that a new socket leaves enough file descriptors free for the log (see `files_reserved`). The highest
+/// descriptor numbers are reserved for this purpose. A socket with a lower number is returned unchanged.
+///
+/// If the socket has a reserved number, this function closes another connection. It then tries to move the socket to
+/// the freed descriptor, and returns `None` if that fails.
 async fn outside_reserve(socket: TcpStream, files_max: u64, connections: &mut Connections) -> Option<TcpStream> {
     // The kernel assigns the lowest free descriptor, so descriptor number n means that at least n files are open.
     let fits =

@@ -58,9 +58,9 @@ impl Connections {
     /// Closes one connection to make room for a new one. This function picks the client address that has the most
     /// connections. Among the connections from that address, it prefers the one that has been idle longest.
     ///
-    /// Only the older half of the port's connections can be closed here. This rule protects a new connection, which
-    /// looks idle until the server has read its request. Without the rule, a port full of busy connections would close
-    /// each new connection as soon as the next one arrived.
+    /// The newer half of all open connections is exempt. A new connection needs this protection, because it looks idle
+    /// until the server has read its request. Otherwise, if all older connections were busy, each new connection would
+    /// be closed to make room for the next one.
     pub(super) fn evict(&mut self) {
         let mut counts = BTreeMap::<IpAddr, usize>::new();
         self.open.iter().for_each(|connection| *counts.entry(connection.address).or_default() += 1);

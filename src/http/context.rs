@@ -28,13 +28,13 @@ const GATHER_TIMEOUT: Duration = Duration::from_secs(10);
 /// replica's time.
 const PAUSE_FACTOR: u32 = 4;
 
-/// The longest pause between two status queries of the same kind. The pause normally grows with the previous query's
-/// duration, so that expensive queries run less often. But on a busy server even a cheap query takes long, because it
-/// mostly waits. This limit keeps the pause short in that case.
+/// The longest pause between two status queries of the same kind. Without this limit, the pause would always grow with
+/// the previous query's duration. On a busy server, even a cheap query takes a long time, because it waits for other
+/// work. The limit prevents a needlessly long pause after such a query.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// The longest pause after a query that lists connections, sessions or watches. Such a query can keep the shards busy
-/// for most of its duration, so it needs a longer pause than other queries.
+/// The longest pause after a query that lists connections, sessions or watches. This limit is higher than `PAUSE_MAX`,
+/// because such a query can keep the shards busy for most of its duration.
 const LISTING_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The state that all handlers share.
@@ -111,9 +111,9 @@ impl Context {
         let pause_max = if is_listing(word) { LISTING_PAUSE_MAX } else { PAUSE_MAX };
         let inspector = self.inspector()?;
         let (reply, answer) = tokio::sync::oneshot::channel();
-        // A separate task does the work and holds the queue's lock (`turn`). This future must not hold the lock,
-        // because the future is dropped when its client disconnects. A disconnect would then release the lock early,
-        // and the next call would skip the pause.
+        // Do the work in a separate task, which holds the queue's lock (`turn`) until the pause has ended. The future
+        // of `observe` cannot keep the lock itself, because it is dropped when the HTTP client disconnects. That would
+        // release the lock early, and the next call would start without the pause.
         tokio::spawn(async move {
             let begun = clock::now();
             let gathering = timeout(GATHER_TIMEOUT, inspector.gather(word)).await;

@@ -34,13 +34,13 @@ pub struct Options {
 pub enum Access {
     /// Nobody may run the command, because its `admin.*.enabled` setting is `false`.
     Nobody,
-    /// The command's `admin.*.enabled` setting is absent, so only the super user may run the command. Permissions in
-    /// the ACL of `/` grant no access here, because by default any client can change that ACL.
+    /// Only the super user may run the command. This applies if the command's `admin.*.enabled` setting is absent. The
+    /// ACL of `/` grants no access in this case, because by default any client can change that ACL.
     #[default]
     SuperUser,
-    /// The super user may run the command, and so may any identity with all permissions in the ACL of `/`. Permissions
-    /// granted to `world:anyone` do not count. This variant applies if the command's `admin.*.enabled` setting is
-    /// `true`.
+    /// The command's `admin.*.enabled` setting is `true`, so the ACL of `/` also grants access. A client may run the
+    /// command if that ACL gives it all permissions. Permissions granted to `world:anyone` do not count. The super user
+    /// may always run the command.
     RootAcl,
 }
 

@@ -38,9 +38,10 @@
 //! - `auth` and `sasl` are answered at once and not counted, as in Apache ZooKeeper. Unanswered requests (the
 //!   connection closed, the leader stepped down) are not counted either.
 //!
-//! **Milestones** ([`Milestones`]) are Apache's transaction latencies. Each is measured from the transaction's
-//! creation, and reported in milliseconds under Apache's name for it. If another server created the transaction, the
-//! latency includes the clock skew between the two servers, as in Apache ZooKeeper.
+//! **Milestones** ([`Milestones`]) measure the time from a transaction's creation until it reaches a later step, such
+//! as its commit. Apache ZooKeeper has the same metrics, so they are reported under Apache's names, in milliseconds.
+//! The transaction may have been created on another server. The measured time then includes the clock skew between the
+//! two servers, as in Apache ZooKeeper.
 //!
 //! **Cost.** A histogram takes about 20 KiB. This memory is allocated when the first value is recorded, and never
 //! grows. The histogram keeps two significant digits from 1 µs to [`LATENCY_US_MAX`], and clamps longer times. Sizes,

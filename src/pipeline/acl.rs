@@ -31,8 +31,9 @@ fn check_slow(entry: &AclEntry, wanted: Perms, identities: &[Id<'_>], options: &
     if identities.iter().any(is_allowed) { Ok(()) } else { Err(ErrorCode::NO_AUTH) }
 }
 
-/// Whether the ACL grants all permissions to the client's own identities. A super user always passes. Unlike [`check`],
-/// this ignores `world:anyone` and `skipACL`, because they admit every client.
+/// Whether the ACL names the client's identities and grants them all permissions. Always true for a super user. Unlike
+/// in [`check`], `world:anyone` and `skipACL` do not count, because they admit every client rather than this one in
+/// particular.
 pub fn grants_all_by_name(entry: &AclEntry, identities: &[Id<'_>], options: &Options) -> bool {
     let granted = |id: &Id<'_>| match Scheme::named(&id.scheme, options) {
         _ if id.scheme == "super" => Perms::ALL,
@@ -46,8 +47,8 @@ pub fn grants_all_by_name(entry: &AclEntry, identities: &[Id<'_>], options: &Opt
 /// If a client has more identities than this, the results of its permission checks are cached.
 pub(super) const FEW_IDENTITIES: usize = 16;
 
-/// Limits how much an ACL can grow when its `auth` entries are expanded. As in Apache, each `auth` entry normally
-/// expands to a copy of all the client's identities.
+/// A size threshold that keeps an ACL from growing too large when it is stored. As in Apache, each `auth` entry of the
+/// ACL is normally replaced with a copy of all the client's identities.
 ///
 /// If those identities total more than this many bytes, the `auth` entries are first merged into one. The ACL then
 /// stores the identities only once. The same happens if the client has more than `FEW_IDENTITIES` identities.
@@ -57,8 +58,8 @@ const SHORT_IDENTITIES_BYTES: usize = 1024;
 /// address as its key. Holding the `Arc` keeps the ACL allocated, so that no other ACL can get the same address.
 type Verdict = (Arc<AclEntry>, Result<(), ErrorCode>);
 
-/// Caches the results of permission checks during one request. A client may have a thousand identities, which makes
-/// each check slow. The operations of a request mostly repeat the same check.
+/// Caches the results of permission checks during one request. A check can be slow, because a client may have a
+/// thousand identities. The cache helps because the operations of one request mostly need the same check.
 ///
 /// The cache key is the ACL's memory address together with the wanted permissions. For a client with few identities,
 /// nothing is cached or allocated.
@@ -112,9 +113,11 @@ impl Verdicts {
 /// many times longer than the other, the check uses binary search in the longer list instead of a merge pass.
 const MUCH_LONGER: usize = 8;
 
-/// Indices into a client's identity list. `digests` holds the digest identities, sorted by id, and `others` holds the
-/// rest. Sorting keeps the checks fast: a client may have a thousand identities, and one request can involve tens of
-/// thousands of ACLs.
+/// A sorted index of a client's identities, which speeds up ACL checks. A client may have a thousand identities, and
+/// one request can involve tens of thousands of ACLs.
+///
+/// Both fields hold positions in the client's identity list. `digests` holds the positions of the digest identities,
+/// sorted by id. `others` holds the remaining positions.
 struct Sorted {
     digests: Vec<usize>,
     others: Vec<usize>,
@@ -220,9 +223,9 @@ pub(super) fn auth_entries(brought: usize, identities: &[Id<'_>]) -> usize {
     if brought > 1 && (identities.len() > FEW_IDENTITIES || is_long()) { 1 } else { brought }
 }
 
-/// Merges all `auth` entries of the ACL into the first one, if the client has many identities or long ones. This saves
-/// space, because each `auth` entry later expands to a copy of all the client's identities. The merge does not change
-/// the effective permissions.
+/// Merges all `auth` entries of the ACL into one, if the client has many identities or long ones. This keeps the stored
+/// ACL small, because each `auth` entry later expands to a copy of all the client's identities. The effective
+/// permissions stay the same.
 fn with_one_auth<'l>(mut entries: Vec<Acl<'l>>, identities: &[Id<'_>]) -> Vec<Acl<'l>> {
     let is_auth = |acl: &Acl<'_>| acl.id.scheme == "auth";
     let auths = entries.iter().filter(|acl| is_auth(acl)).count();

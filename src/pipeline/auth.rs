@@ -1,10 +1,12 @@
-//! Client authentication: the schemes `digest`, `ip`, `sasl`, `x509` and `super` (Apache's
-//! `DigestAuthenticationProvider`, `IPAuthenticationProvider`, `SASLAuthenticationProvider`,
-//! `X509AuthenticationProvider`, `ProviderRegistry`, `AuthUtil`).
+//! Authenticates clients with the schemes `digest`, `ip`, `sasl`, `x509` and `super`. Apache implements these schemes
+//! in `DigestAuthenticationProvider`, `IPAuthenticationProvider`, `SASLAuthenticationProvider`,
+//! `X509AuthenticationProvider`, `ProviderRegistry` and `AuthUtil`.
 //!
-//! A connection has a set of identities. It starts with its `ip`, and the TLS handshake adds the certificate's
-//! identity. `auth` requests and SASL ([`digest_md5`]) add more. Clients can observe the order of the set, in `whoAmI`
-//! and in expanded `auth` ACL entries. [`add_identity`] therefore keeps the iteration order of Java's hash set.
+//! A connection has a set of identities, which at first holds only its `ip` identity. The TLS handshake adds the
+//! certificate's identity. `auth` requests and SASL ([`digest_md5`]) add more.
+//!
+//! [`add_identity`] keeps the identities in the same order as Apache does, which is the iteration order of Java's hash
+//! set. The order matters because clients can see it, in `whoAmI` and in expanded `auth` ACL entries.
 
 pub mod digest_md5;
 mod names;

@@ -13,8 +13,8 @@ use crate::wire::request::{CreateRequest, SetAclRequest};
 use crate::wire::session_key::SessionKey;
 use crate::wire::txn::{TxnDigest, TxnHeader};
 
-/// The combined length of a record's header, its digest and the body of an error transaction. Every bound includes
-/// these bytes, because any request may fail.
+/// The size of an error record in bytes: the header, the error code and the digest. Any request may fail and produce
+/// such a record, so every bound includes this size.
 const ENVELOPE: usize = TxnHeader::LEN + TxnDigest::LEN + 4;
 
 /// The size of a create transaction without its path, data and ACL, in bytes. It covers the length prefixes, the
@@ -23,9 +23,10 @@ const ENVELOPE: usize = TxnHeader::LEN + TxnDigest::LEN + 4;
 const CREATE: usize = 4 + 11 + 4 + 4 + 8;
 
 impl Pipeline {
-    /// A tight upper bound on the size of this request's log record, in bytes. The bound holds if
-    /// [`process`](Self::process) or [`process_forwarded`](Self::process_forwarded) handles the request before the
-    /// state changes. A request that contains an ACL must be decoded to compute the bound.
+    /// A tight upper bound on the size of this request's log record, in bytes. The bound depends on the current state.
+    /// It holds only if the state is unchanged when [`process`](Self::process) or
+    /// [`process_forwarded`](Self::process_forwarded) handles the request. If the request contains an ACL, this
+    /// function has to decode the request.
     pub fn record_len_bound(&self, request: &Request<'_>) -> usize {
         let identities = request.identities;
         let mut reader = Reader::new(request.body);

@@ -65,9 +65,11 @@ impl Pipeline {
     }
 }
 
-/// Whether this transaction begins a "long end", which closes a session in several steps. Such a transaction is a
-/// `createSession` with a special cxid and a special timeout. A client of an Apache follower cannot choose both values.
-/// Checking both therefore prevents such a client from forging the transaction.
+/// Whether this transaction begins a "long end", which closes a session in several steps. A long end begins with a
+/// `createSession` that has a special cxid and a special timeout.
+///
+/// This function checks both values to prevent forgery. A client of an Apache follower may be able to choose one of
+/// them, but not both.
 pub fn begins_end(header: &TxnHeader, txn: &Txn<'_>) -> bool {
     header.cxid == BEGIN_CXID && matches!(txn, Txn::CreateSession { timeout_ms: ENDING_MS })
 }

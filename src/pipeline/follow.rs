@@ -74,9 +74,9 @@ pub struct Followed<'r> {
     /// each client whose password came from that key must reconnect to get an Apache-style password. See
     /// [`Pipeline::owners_by_key`].
     pub withdraws_key: bool,
-    /// The connection to close. It is set if the transaction closed a session whose client is connected to this server.
-    /// It is also set if the transaction began to close such a session [in several steps](begins_end). The caller must
-    /// send the connection's queued replies before closing it.
+    /// The connection that the caller must close, after sending its queued replies. This field is set if the
+    /// transaction closed a session whose client is connected to this server. Some sessions are closed [in several
+    /// steps](begins_end). For those, the transaction of the first step already sets this field.
     pub closed: Option<Owner>,
 }
 
@@ -96,8 +96,8 @@ impl Followed<'_> {
     }
 }
 
-/// A request that this server has forwarded for one of its clients, and whose transaction has not arrived from the
-/// leader yet. A transaction belongs to the request if both have the same session and xid. The requests of one session
+/// A client's request that this server has forwarded to the leader. The request now waits for the leader to send the
+/// resulting transaction. This server recognizes that transaction by its session and xid. The requests of one session
 /// complete in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Awaiting {
@@ -208,8 +208,8 @@ impl Pipeline {
         self.is_fuzzy = true;
     }
 
-    /// Resumes digest comparison. Call it after applying all transactions whose effects a fuzzy snapshot may already
-    /// have included (see `begin_fuzzy`).
+    /// Resumes the digest comparison that `begin_fuzzy` suspended. A fuzzy snapshot may already include the effects of
+    /// some later transactions. Call this once all of those transactions have been applied.
     pub const fn end_fuzzy(&mut self) {
         self.is_fuzzy = false;
     }
@@ -238,8 +238,9 @@ impl Pipeline {
 pub fn answer_of(followed: &Followed<'_>, awaiting: &Awaiting, out: &mut Vec<u8>) -> Answered {
     let Followed { header, txn, applied, .. } = followed;
     let (xid, zxid) = (awaiting.xid, header.zxid);
-    // This server may have found an error before it forwarded the request. As in Apache, the client gets that error
-    // only if the leader also rejected the request.
+    // This server may have found an error in the request before it forwarded the request to the leader. If the leader
+    // also rejected the request, the client gets this server's error instead of the leader's. Otherwise this server's
+    // error is ignored. Apache does the same.
     let err = match txn {
         Txn::Error { err } => awaiting.refused.unwrap_or(*err),
         Txn::Multi(_) if applied.subs.iter().any(|sub| sub.err == ErrorCode::SESSION_MOVED) => ErrorCode::SESSION_MOVED,

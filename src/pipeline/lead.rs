@@ -83,9 +83,10 @@ impl Pipeline {
         self.sessions.committed(through);
     }
 
-    /// The sessions that existed at `zxid`, for writing a snapshot. `zxid` must belong to a tree version, and must not
-    /// be older than the last [`committed`](Self::committed) transaction. This function finds the sessions by undoing
-    /// later changes, and committed changes can no longer be undone.
+    /// Returns the sessions that existed at `zxid`, for writing a snapshot. `zxid` must be the zxid of a tree version.
+    ///
+    /// This function finds the sessions by undoing the changes after `zxid`, and it can undo only uncommitted changes.
+    /// So `zxid` must not be older than the last [`committed`](Self::committed) transaction.
     pub fn sessions_at(&self, zxid: Zxid) -> Vec<(SessionId, i32)> {
         self.sessions.at(zxid)
     }

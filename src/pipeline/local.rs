@@ -52,12 +52,13 @@ pub enum Route {
     Answered(Done),
     /// Forward the request to the leader.
     Forward {
-        /// `Some` if the local session must first be upgraded to a global one. The value is the session timeout. The
-        /// caller must then forward a createSession before the request. That createSession is for the same session, has
-        /// xid 0, and has the timeout as its body.
+        /// Holds the session timeout if the local session must first be upgraded to a global one. In that case, the
+        /// caller must forward a createSession before it forwards the request. The createSession uses the same session
+        /// id and xid 0, and its body is the timeout.
         upgrade_ms: Option<i32>,
-        /// An error that this server has already found in the request. The caller stores it in
-        /// [`Awaiting::refused`](super::Awaiting::refused).
+        /// `Some` if the learner already knows that the request is invalid. The request is forwarded anyway. If the
+        /// leader rejects it too, the client gets this error instead of the leader's. The caller keeps the error in
+        /// [`Awaiting::refused`](super::Awaiting::refused) until then.
         refused: Option<ErrorCode>,
     },
 }
@@ -165,7 +166,8 @@ impl Pipeline {
         }
     }
 
-    /// On a learner: returns the connection to this server that owns a global session, or that owned it last.
+    /// On a learner: returns the owner of a global session, as far as this server knows. The owner is the client
+    /// connection that most recently used the session on this server.
     pub fn owner_here(&self, session: SessionId) -> Option<Owner> {
         self.sessions.owner(session).or_else(|| Some(self.awaited.get(&session)?.owner))
     }
@@ -340,9 +342,10 @@ impl Pipeline {
         }
     }
 
-    /// Rejects a request that is not [a read](super::read::is_read) while the server is in read-only mode, like
-    /// Apache's `ReadOnlyRequestProcessor`. The one exception is a request to close a local session, which succeeds. In
-    /// read-only mode all new sessions are [local](Self::create_local_session), regardless of the configuration.
+    /// Handles a request other than [a read](super::read::is_read) while the server is in read-only mode. Like Apache's
+    /// `ReadOnlyRequestProcessor`, it rejects the request. The only exception is that a client may close a local
+    /// session. In read-only mode, all new sessions are [local](Self::create_local_session), regardless of the
+    /// configuration.
     pub fn process_read_only(&mut self, request: &Request<'_>, reply: &mut Vec<u8>) -> Done {
         match request.op {
             OpCode::CLOSE_SESSION if self.is_local(request.session) => self.close_local(request, reply),
@@ -366,11 +369,11 @@ impl Pipeline {
         }
     }
 
-    /// Removes a session from `awaited`, because its `createSession` transaction has arrived. Returns the connection of
-    /// the session's client on this server.
+    /// Stops waiting for a session's `createSession` transaction, because that transaction has arrived. Removes the
+    /// session from `awaited`. Returns the connection through which the session's client is connected to this server.
     pub(super) fn take_awaited_owner(&mut self, session: SessionId) -> Option<Owner> {
-        // Look in both `awaited` and `local`. The session may have moved back to `local` if the leader changed before
-        // the `createSession` was committed.
+        // The session is normally in `awaited`, but look in `local` too. If the leader changes while a local session is
+        // being upgraded, the session moves back to `local`. Its `createSession` may still be committed afterwards.
         let local = self.local.owner(session);
         self.local.remove(session);
         self.awaited.remove(&session).map(|awaited| awaited.owner).or(local)

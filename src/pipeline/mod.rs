@@ -102,9 +102,11 @@ pub struct Options {
     /// Maximum ACL length in bytes (`jute.maxbuffer`). The ACL in a request is never longer, but it can grow past this
     /// limit when its `auth` entries are replaced with the client's identities.
     pub acl_bytes_max: usize,
-    /// The maximum length of a transaction, in bytes. An ACL with `auth` entries grows with the client's identities, so
-    /// a transaction can be longer than its request. It must still be short enough for the log and for Apache's
-    /// followers.
+    /// The maximum length of a transaction, in bytes. The limit ensures that the log and Apache's followers can accept
+    /// every transaction.
+    ///
+    /// Limiting the request is not enough, because a transaction can be longer than its request. The server expands
+    /// each `auth` entry of an ACL into the client's identities.
     pub txn_bytes_max: usize,
     /// `minSessionTimeout`, in milliseconds.
     pub session_timeout_min_ms: i32,
@@ -185,8 +187,8 @@ pub struct Done {
     /// Whether to close the connection after the reply, because the session has ended or moved, or the operation is
     /// unknown.
     pub close: bool,
-    /// If this request ended a session, this is the connection that owns the session. The caller must close that
-    /// connection. It can differ from the connection that sent the request.
+    /// The connection that owned the session, if this request ended a session. The caller must close that connection,
+    /// which is not always the one that sent the request.
     pub ended: Option<Owner>,
 }
 
@@ -247,9 +249,9 @@ pub struct Pipeline {
     /// Sessions whose client is connected to this server, but whose createSession has not been applied here yet. There
     /// is at most one entry per client.
     awaited: BTreeMap<SessionId, Awaited>,
-    /// The leader's view of the ensemble, which the pipeline needs to validate the next `reconfig` request. It says
-    /// which servers are members and which are synchronized. A valid request leaves its new configuration in
-    /// `reconfigured`.
+    /// `quorum` tells the pipeline which servers are members, and which of them are synchronized with the leader. The
+    /// pipeline needs this to validate the next `reconfig` request. If the request is valid, the pipeline stores the
+    /// new configuration in `reconfigured`.
     quorum: Option<QuorumView>,
     reconfigured: Option<Arc<Membership>>,
     digest_mismatches: u64,
@@ -278,8 +280,8 @@ impl Pipeline {
             exceeded: Vec::new(),
             quota_errors: Namespaces::default(),
             ensemble: None,
-            // This table needs no first session id, because it never assigns ids. Local and global sessions both get
-            // their ids from `sessions`.
+            // Local sessions get their ids from `sessions`, just as global sessions do. The `local` table never assigns
+            // an id, so it can start at `SessionId::NONE`.
             local: Sessions::new(tick_ms, SessionId::NONE),
             awaited: BTreeMap::new(),
             quorum: None,
@@ -587,9 +589,8 @@ impl Pipeline {
     }
 
     fn close(&mut self, now: WallTime, session: SessionId, cxid: i32, sink: &mut Sink<'_>) -> Done {
-        // Like Apache, do not check that the close comes from the connection that owns the session. No request can
-        // follow a close, so the check is not needed. Besides, a close that is caused by expiry comes from no
-        // connection at all.
+        // Like Apache, do not check which connection owns the session. The owner no longer matters, because no request
+        // can follow a close. Also, when a session expires, its close does not come from any connection.
         self.sessions.set_closing(session);
         let header = self.next_header(now, session, cxid, OpCode::CLOSE_SESSION);
         // The record has no list of ephemerals if `closeSessionTxn.enabled` is off or the list is too long. Each server
@@ -766,8 +767,9 @@ fn prepare_single<'a>(prep: &mut Prep<'_>, op: OpCode, body: &'a [u8]) -> Result
 /// Returns a copy of the request in which a null path (the first field) is replaced with an empty path. Returns `None`
 /// if the path is not null.
 ///
-/// Apache decodes a null path without an error, and leaves it to later checks. The replacement lets this server do the
-/// same. Those checks can still recognize a null path through `Prep::is_path_null`.
+/// Apache's decoder accepts a null path, and leaves it to the later validation of the request. With an empty path in
+/// its place, the request passes this server's decoder too. The validation can still tell that the path was null,
+/// through `Prep::is_path_null`.
 fn name_null_path(body: &[u8]) -> Option<Vec<u8>> {
     const NULL: [u8; 4] = (-1_i32).to_be_bytes();
     body.strip_prefix(&NULL).map(|rest| [&[0; 4], rest].concat())

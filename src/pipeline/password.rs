@@ -3,9 +3,9 @@
 //! A standalone server and a leader activate the key at different times. A standalone server waits until it creates its
 //! first session, and puts the key into that createSession transaction.
 //!
-//! A leader activates the key in advance, because its followers also choose session ids. Each id contains the key's
-//! generation number, so a follower must know the key before it chooses an id. The leader therefore sends the key in a
-//! separate transaction. Apache's servers treat that transaction as an error transaction, which has no effect.
+//! A leader cannot wait for the first session, because its followers also choose session ids. Each id contains the
+//! key's generation number, so a follower must already know the key. The leader therefore activates the key in advance,
+//! with a separate transaction. To an Apache server this looks like an error transaction, so it has no effect there.
 
 use super::{Done, Pipeline, Sink};
 use crate::ids::SessionId;
@@ -20,17 +20,17 @@ use crate::wire::session_key::{
 /// Local key settings, independent of the replicated state.
 #[derive(Default)]
 pub(super) struct KeyOptions {
-    /// The secret for creating a session password key. It is used only if the replicated state has no key yet. `None`
-    /// if this server does not use such keys.
+    /// The secret from which this server creates the key for session passwords. The server creates that key only if the
+    /// replicated state does not contain one yet. `None` if this server does not derive session passwords from a key.
     secret: Option<Secret>,
     /// Whether this server follows a leader that cannot use a session key.
     is_suspended: bool,
     /// Whether this server, as leader, must withdraw the key from which session passwords are derived. To withdraw the
     /// key means to take it out of use for the whole ensemble.
     ///
-    /// This is necessary if this server followed a leader without key support before it became leader itself. As a
-    /// follower, this server gave clients Apache-style passwords, even for sessions that should use the key. No
-    /// transaction records that fact, so this flag has to remember it.
+    /// The flag is set if this server followed a leader without key support before it became leader itself. As a
+    /// follower, it gave clients Apache-style passwords. Those passwords do not match the key, so the key must be
+    /// withdrawn. No transaction records that they were given out, so this flag has to remember it.
     has_to_withdraw: bool,
 }
 
@@ -48,19 +48,20 @@ impl Pipeline {
         self.keys.is_suspended = key == KeyUse::Unable;
     }
 
-    /// Called when this server becomes leader. If the previous leader did not support the session password key, this
-    /// server had suspended the key and given its clients Apache-style passwords.
+    /// Called when this server becomes leader. The previous leader may not have supported the session password key. In
+    /// that case, this server suspended its use of the key, and gave its clients Apache-style passwords instead.
     ///
-    /// This function ends that suspension. Those passwords do not match the key, so the function also records that this
-    /// server must withdraw the key (see `has_to_withdraw`).
+    /// This function ends that suspension. Clients may still hold the Apache-style passwords, which the key would
+    /// reject. So the function also notes that this leader must take the key out of use for the whole ensemble (see
+    /// `has_to_withdraw`).
     pub(super) const fn resume_key(&mut self) {
         self.keys.has_to_withdraw |= self.keys.is_suspended;
         self.keys.is_suspended = false;
     }
 
-    /// Whether this leader must withdraw the session password key, even if all members support keys. This is necessary
-    /// if this server followed a leader without key support before it became leader itself. During that time, this
-    /// server gave its clients Apache-style passwords, which do not match the key.
+    /// Whether this leader must take the session password key out of use, even if all members support keys. This is
+    /// necessary if this server previously followed a leader without key support. During that time, this server gave
+    /// its clients Apache-style passwords, which do not match the key.
     pub const fn has_to_withdraw_key(&self) -> bool {
         self.keys.has_to_withdraw
     }
@@ -74,9 +75,9 @@ impl Pipeline {
         }
     }
 
-    /// Returns the replicated key from which this server derives passwords. This server may have keys disabled, or may
-    /// follow a leader that cannot use them. In both cases the returned copy is marked as withdrawn, so that clients
-    /// get Apache's passwords.
+    /// Returns the replicated key from which this server derives session passwords. This server must not use the key if
+    /// it has keys disabled, or if it follows a leader without key support. In those cases, the returned copy is marked
+    /// as withdrawn (not in use), so that clients get Apache-style passwords.
     fn session_key(&self) -> Option<SessionKey> {
         let is_used = self.keys.secret.is_some() && !self.keys.is_suspended;
         self.tree.view().session_key().map(|key| if is_used { key } else { key.withdrawn() })
@@ -92,17 +93,17 @@ impl Pipeline {
         Passwords(self.session_key()).accept(session, given)
     }
 
-    /// Whether this learner might misjudge the session's password, so that the leader has to decide. Passwords are
-    /// derived from a key, and transactions turn the use of that key on and off. The learner may not have received the
-    /// latest of these transactions yet.
+    /// Whether this learner's check of the session's password might be wrong, so that the leader has to decide.
+    /// Passwords are derived from a key, and transactions turn the use of that key on and off. The learner may not have
+    /// received the latest of these transactions yet.
     pub(super) fn may_leader_know_better(&self, session: SessionId) -> bool {
         let is_used = self.keys.secret.is_some() && !self.keys.is_suspended;
         is_used && generation_of(session).is_some() && !self.is_local(session)
     }
 
-    /// Whether this learner must ask the leader to confirm a password that the learner has already accepted. Passwords
-    /// are derived from a replicated key, which the learner may not have received yet. Without that key, the learner
-    /// accepts the Apache-style password, which any client can compute.
+    /// Whether the leader must also check a password that this learner considers valid. Passwords are derived from a
+    /// replicated key, which the learner may not have received yet. Without that key, the learner checks against the
+    /// Apache-style password instead. That check proves nothing, because any client can compute such a password.
     pub(super) fn has_to_ask_for(&self, session: SessionId) -> bool {
         let key = self.tree.view().session_key();
         let is_known =
@@ -118,15 +119,15 @@ impl Pipeline {
         }
     }
 
-    /// Builds the next session key, for when no key is in use. If there was an earlier key, the new key reuses its
-    /// secret and changes only the generation number. The secret must stay the same, because clients may still hold
-    /// passwords derived from it.
+    /// Builds a new key for session passwords. Call this only while no key is in use. If there was an earlier key, the
+    /// new key keeps its secret and gets only a new generation number. The secret must stay the same, because clients
+    /// may still hold passwords derived from it.
     fn next_key(&self) -> Option<SessionKey> {
         let before = self.tree.view().session_key();
         let secret = before.map(|key| key.secret).or(self.keys.secret)?;
-        // Choose a generation number that no existing session id contains. If a session's id contains the key's
-        // generation number, its client must present a password derived from the key. But the client of an existing
-        // session might hold an Apache-style password instead.
+        // Give the new key a generation number that appears in no existing session id. Otherwise the client of an
+        // existing session could be locked out. If a session's id contains the key's generation number, the server
+        // accepts only the password derived from the key. But the client may hold an Apache-style password.
         let sessions = self.sessions.iter().chain(self.local.iter()).map(|(session, _)| session);
         let taken = sessions.filter_map(generation_of).fold(0_u64, |taken, generation| taken | 1 << generation);
         let first = before.map_or(0, |key| key.generation + 1);
@@ -135,8 +136,9 @@ impl Pipeline {
         Some(SessionKey { secret, generation, stage: KeyStage::InUse })
     }
 
-    /// Activates and returns a session key if this server is standalone and has no active key yet. Call this before
-    /// creating a session, and put the returned key into the `createSession` transaction.
+    /// On a standalone server: activates a key for session passwords, and returns it. Returns `None` if keys are
+    /// disabled, if a key is already active, or if this server is an ensemble member. Call this before creating a
+    /// session, and put the returned key into the `createSession` transaction.
     pub(super) fn take_first_key(&mut self) -> Option<SessionKey> {
         if self.ensemble.is_some() || self.key_use() != KeyUse::Unused {
             return None;
@@ -146,8 +148,8 @@ impl Pipeline {
         Some(key)
     }
 
-    /// On a leader: activates a session password key, or announces the active key again. Call it only if all members
-    /// support such keys.
+    /// On a leader: creates a transaction that activates the key from which session passwords are derived. If a key is
+    /// already active, the transaction announces that key again. Call this only if all members support such keys.
     pub fn bring_key_into_use(&mut self, now: WallTime, sink: &mut Sink<'_>) -> Done {
         let in_use = self.tree.view().session_key().filter(|key| key.stage == KeyStage::InUse);
         match in_use.or_else(|| self.next_key()) {
@@ -179,9 +181,10 @@ impl Pipeline {
         done
     }
 
-    /// Returns the connections whose session passwords were derived from the session key. These clients must reconnect
-    /// when the leader stops using the key. They then receive a password in Apache's format, which every server
-    /// accepts. Local sessions are excluded, because they cannot move to another server.
+    /// Returns the connections whose session passwords were derived from the session key. When the leader stops using
+    /// that key, their clients must reconnect to get a new password. The new password is in Apache's format, which
+    /// every server accepts. Local sessions are left out: they never move to another server, so they need no new
+    /// password.
     pub fn owners_by_key(&self) -> Vec<Owner> {
         let Some(key) = self.tree.view().session_key() else { return Vec::new() };
         let sessions = self.sessions.iter().map(|(session, _)| session);

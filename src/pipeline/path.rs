@@ -9,8 +9,9 @@ pub const CONFIG_PATH: &str = "/zookeeper/config";
 /// System znodes, which cannot be deleted (`DataTree.isSpecialPath`).
 const SPECIAL: [&str; 4] = ["/", "/zookeeper", "/zookeeper/quota", CONFIG_PATH];
 
-/// Returns the parent of the znode to create (Apache's `validatePathForCreate`). The path is not fully validated yet.
-/// Returns `None` if it has no slash or contains a NUL. The request must then fail with BAD_ARGUMENTS.
+/// Returns the parent of the znode to create (Apache's `validatePathForCreate`). This function checks only that `path`
+/// contains a slash and no NUL. The full validation comes later. If the check fails, the result is `None`, and the
+/// request must fail with BAD_ARGUMENTS.
 pub(super) fn parent_for_create(path: &str) -> Option<&str> {
     match memrchr(b'/', path.as_bytes()) {
         Some(_) if memchr(0, path.as_bytes()).is_some() => None,

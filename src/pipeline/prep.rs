@@ -93,9 +93,9 @@ pub(super) struct Prep<'p> {
     options: &'p Options,
     identities: &'p [Id<'static>],
     session: SessionId,
-    /// The results of the session checks, saved so that a failure can be reported later. The checks run once per
-    /// request. Validation reports a failure only when it reaches the step at which Apache checks the session. Clients
-    /// therefore see the same error codes as with Apache.
+    /// The results of the session checks, which run once per request. A failed check is not reported at once, because
+    /// Apache may report a different error first. Validation reports the failure at the step where Apache checks the
+    /// session, so clients see the same error codes.
     session_state: SessionState,
     verdicts: Verdicts,
     /// How many more bytes of ACLs this request may use.
@@ -337,9 +337,9 @@ impl<'p> Prep<'p> {
         self.may(self.view.acl(znode.acl_id()), Perms::WRITE)
     }
 
-    /// Fails with MARSHALLING_ERROR if the request's path was null. Call this function only for operations in which
-    /// Apache throws an exception on a null path. The other operations do not need it, because Apache treats their null
-    /// path as an ordinary invalid path.
+    /// Fails with MARSHALLING_ERROR if the request's path was null. This imitates Apache, where a null path causes an
+    /// exception in create and delete. Do not call this function for other operations: there, Apache treats a null path
+    /// like any other invalid path.
     const fn path_is_there(&self) -> Result<(), ErrorCode> {
         if self.is_path_null { Err(ErrorCode::MARSHALLING_ERROR) } else { Ok(()) }
     }

@@ -62,9 +62,9 @@ pub const fn is_read(op: OpCode) -> bool {
     )
 }
 
-/// Whether the operation can take as long as thousands of other reads, even if its reply is short. The cost of such an
-/// operation grows with the size of the tree or of the request. A caller that answers requests in a loop must check the
-/// elapsed time after each such operation.
+/// Whether `op` is a potentially slow read. Its cost grows with the size of the tree or of the request, even if its
+/// reply is short. One such read can take as long as thousands of ordinary reads. A caller that answers requests in a
+/// loop must therefore check the elapsed time after each one.
 pub const fn is_long(op: OpCode) -> bool {
     matches!(
         op,
@@ -362,10 +362,12 @@ impl<'a> Answer<'a> {
     /// Restores the watches of a reconnecting client. If the client has missed a watch's event, that watch is not
     /// restored but fires immediately.
     ///
-    /// [`Answer::watch`] may reject a watch. A rejected one-shot watch fires immediately, as if the client had missed
-    /// its event. The client then repeats its read to set the watch again, and that read returns the error. This does
-    /// not work for a persistent watch, because a client does not set one again after an event. A rejected persistent
-    /// watch is therefore reported as an error in the setWatches reply.
+    /// [`Answer::watch`] may reject a watch, and the client must then learn of the error. A rejected one-shot watch
+    /// fires immediately, as if the client had missed its event. The client then repeats its read to set the watch
+    /// again, and that read returns the error.
+    ///
+    /// Firing would not help for a persistent watch, because clients do not set it again after an event. So if a
+    /// persistent watch is rejected, the setWatches reply itself reports the error.
     #[inline(never)]
     fn set_watches(&mut self, op: OpCode, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
         let request = SetWatchesRequest::decode(op, body)?;

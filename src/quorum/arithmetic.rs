@@ -26,8 +26,9 @@ pub enum Quorums {
 }
 
 impl Quorums {
-    /// The weight of a server. A server with weight 0 cannot lead. With majority quorums every weight is 1. In a
-    /// hierarchy an unlisted server has weight 0 (Apache throws a null pointer exception).
+    /// Returns the weight of a server. A server with weight 0 cannot lead. With majority quorums, every weight is 1.
+    /// With hierarchical quorums, a server that is missing from `weights` has weight 0, whereas Apache throws a null
+    /// pointer exception.
     pub fn weight(&self, id: ServerId) -> i64 {
         match self {
             Self::Majority => 1,

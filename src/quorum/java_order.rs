@@ -3,13 +3,15 @@
 //! Apache's configuration text lists members in this order. Small ids come in ascending order, but larger ones may not:
 //! in an ensemble of three servers, 17 comes before 2.
 //!
-//! Within a hash bucket, Java uses insertion order, which depends on all lines of zoo.cfg. This module sorts each
-//! bucket by id. The difference from Java is only cosmetic, because every server parses the text into a map.
+//! The order can differ from Java's for ids that share a hash bucket. Java keeps such ids in insertion order, which
+//! depends on all lines of zoo.cfg. This module sorts them by id instead. The difference is only cosmetic, because
+//! every server parses the text into a map.
 
 /// The initial table size.
 const TABLE_MIN: usize = 16;
-/// Java doubles a small table when one bucket has more than this many entries. A table is small if it has fewer than
-/// `TREE_TABLE_MIN` buckets. A table of any size also doubles when it is more than three quarters full.
+/// The most entries that one bucket can hold before Java doubles the hash table. This rule applies only to tables with
+/// fewer than `TREE_TABLE_MIN` buckets. Independently of this rule, Java doubles any table that is more than three
+/// quarters full.
 const BUCKET_MAX: usize = 8;
 const TREE_TABLE_MIN: usize = 64;
 

@@ -236,9 +236,11 @@ impl Member {
         })
     }
 
-    /// Compares two definitions of the same server. Returns `Some(true)` if they have no quorum address in common.
-    /// Returns `None` if either uses a wildcard host, because such a host cannot be compared. A server in a container
-    /// often has a wildcard host in its own `server.N` line.
+    /// Whether a server has moved between two configurations. `self` and `other` are its two definitions. It has moved
+    /// if they have no quorum address in common.
+    ///
+    /// Returns `None` if either definition uses a wildcard host such as `0.0.0.0`, which does not show where the server
+    /// runs. A server in a container often has such a host in its own `server.N` line.
     pub(super) fn has_moved(&self, other: &Self) -> Option<bool> {
         let places = |member: &Self| -> Vec<(String, u16)> {
             let quorum = member.addresses.iter().map(|address| &address.quorum);

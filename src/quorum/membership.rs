@@ -92,9 +92,9 @@ impl Membership {
     /// Whether a `reconfig` created this configuration version. A version that a `reconfig` created is a zxid with a
     /// nonzero counter.
     ///
-    /// It is not enough to check that the version is nonzero. A hand-written configuration has version 0, but the first
-    /// leader replaces that version without changing any member (ZOOKEEPER-1783). The new version is the zxid with the
-    /// leader's epoch and counter 0. Older Apache leaders replace the version even if `reconfigEnabled` is false.
+    /// A nonzero version alone does not prove that a `reconfig` has run. A hand-written configuration starts with
+    /// version 0, but its first leader gives it a version without changing any member (ZOOKEEPER-1783). That version is
+    /// a zxid with the leader's epoch and counter 0. Older Apache leaders do this even if `reconfigEnabled` is false.
     pub const fn is_reconfiguration(version: i64) -> bool {
         Zxid(version).counter() != 0
     }

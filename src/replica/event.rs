@@ -1,8 +1,10 @@
 //! Events and actions: the interface between the [`Replica`](super::Replica) and all I/O.
 //!
-//! Traffic between servers passes through as raw bytes. The replica parses the packets itself, so the simulator can
-//! split the stream anywhere. The caller must keep the order of actions for the same destination: the log, a peer, a
-//! link or a shard.
+//! Events and actions carry the traffic between servers as raw bytes. The replica parses the packets itself, so the
+//! simulator can split the stream anywhere.
+//!
+//! The caller must perform the actions for each destination in the order in which the replica produced them. A
+//! destination is the log, a peer, a link or a shard.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -118,8 +120,9 @@ pub enum Action {
     /// Send a message to a shard.
     ToShard(usize, ToShard),
 
-    /// The committed or the proposed configuration has changed. Use both for new peer connections, and make them
-    /// durable before any later log record. Answer with [`Event::Configured`] or [`Event::ConfigureFailed`].
+    /// Save the committed and the proposed configuration, because one of them has changed. Both must be durable before
+    /// any later log record is. Also use both for new peer connections. Answer with [`Event::Configured`] or
+    /// [`Event::ConfigureFailed`].
     Configure {
         /// The committed configuration.
         committed: Arc<Membership>,
@@ -127,8 +130,8 @@ pub enum Action {
         last_seen: Option<Arc<Membership>>,
     },
 
-    /// Send a vote, connecting first if necessary. The vote replaces any unsent vote to the same server. After a
-    /// reconnect, the caller must send the vote again.
+    /// Send a vote to another server, and connect to that server first if necessary. If an earlier vote for that
+    /// destination is still unsent, this vote replaces it. After a reconnect, the caller must send the vote again.
     Notify {
         /// The server to send the frame to.
         to: ServerId,
@@ -149,8 +152,9 @@ pub enum Action {
         version: Version,
         /// Sessions and their timeouts in milliseconds.
         sessions: Vec<(SessionId, i32)>,
-        /// If set, this configuration is sent as the data of [`CONFIG_PATH`](crate::pipeline::CONFIG_PATH). It is set
-        /// only if the snapshot already includes a `reconfig` transaction whose new configuration is not active yet.
+        /// If set, the learner receives this configuration in place of the tree's data for
+        /// [`CONFIG_PATH`](crate::pipeline::CONFIG_PATH). This is needed when the snapshot includes a `reconfig`
+        /// transaction, but the new configuration is not active yet.
         configuration: Option<Arc<Membership>>,
     },
     /// Send a learner the log records in the range (`after`, `through`]. Keep them in order with the other data sent on

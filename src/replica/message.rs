@@ -163,9 +163,9 @@ pub enum ToShard {
     Published(Arc<Published>),
     /// Close this connection: its session has moved, or the server no longer accepts its requests.
     Displaced(ConnectionId),
-    /// The session of this connection has moved to another server, so the shard must close the connection. Like
-    /// Apache's leader, it does so when the client sends a request other than `closeSession`. If no such request
-    /// arrives, the shard closes the connection after one tick.
+    /// The session of this connection has moved to another server. The shard waits for one tick and then closes the
+    /// connection. It closes the connection earlier if the client sends a request other than `closeSession`. Apache's
+    /// leader also closes the connection on such a request.
     Left(ConnectionId),
     /// Asks the shard for its share of the answer to a query. The shard replies with [`ShardItem::Told`].
     Tell(Ask),

@@ -9,9 +9,10 @@
 //!                         └───────────────────────────────┘
 //! ```
 //!
-//! **Persist before responding.** A request's changes and its response wait in the batch that holds its log record
-//! ([`batch`]). A standalone server releases them only when the batch is durable. An ensemble member releases them when
-//! the leader commits, which requires the batch to be durable on a quorum.
+//! **Persist before responding.** Clients see neither a write's changes nor its response until the write is durable.
+//! Until then, both wait in the [`batch`] that holds the write's log record. A standalone server releases them when the
+//! batch is on its own disk. An ensemble member releases them when the leader commits the batch, which by then is
+//! durable on a quorum.
 //!
 //! **Group commit.** A standalone server has one batch in flight, and collects new writes in the next batch. It hands
 //! the next batch to the log when the first is durable. It waits slightly longer if the clients that it just answered

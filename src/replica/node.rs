@@ -189,7 +189,8 @@ impl Replica {
         self.core.snapshots_mut().note_len(len);
     }
 
-    /// Whether so much was written to the log that [`Self::measured_memory`] should be called before the next tick.
+    /// Whether the caller should measure memory use now, instead of at the next tick. This is the case after many
+    /// writes to the log. The caller reports the result with [`Self::measured_memory`].
     pub fn wants_memory_measured(&self) -> bool {
         self.memory.is_due(&self.core)
     }

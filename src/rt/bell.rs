@@ -3,9 +3,9 @@
 //! Each bell wakes one thread, called its owner. A bell has [`SLOTS_MAX`] slots, one per event source, and each slot is
 //! one bit of an integer. Another thread signals an event by setting the slot's bit.
 //!
-//! Setting a bit does not wake a sleeping owner, so the owner sets the flag `armed` before it sleeps. A signaling
-//! thread that sees this flag also writes to a file descriptor, which the owner's io_uring polls. After setting the
-//! flag, the owner checks the bits again, and only then sleeps:
+//! Setting a bit is not enough to wake a sleeping owner. So the owner announces that it is about to sleep by setting
+//! the flag `armed`. It then checks the bits once more, and sleeps only if none is set. A signaling thread that sees
+//! `armed` wakes the owner by writing to a file descriptor, which the owner's io_uring polls:
 //!
 //! ```text
 //!   owner                         signaling thread
@@ -78,7 +78,7 @@ impl Bell {
     }
 
     /// Announces that the owner is about to sleep, so that the next signal writes to the wake-up descriptor. Returns
-    /// false if a slot is already set. The owner must then stay awake and handle that signal.
+    /// false if a signal is already pending. The owner must then stay awake and handle that signal.
     pub(crate) fn arm(&self) -> bool {
         self.armed.store(true, Ordering::SeqCst);
         if self.bits.load(Ordering::SeqCst) == 0 {

@@ -110,8 +110,9 @@ impl Drop for AlarmGuard {
     }
 }
 
-/// A guard that handles a panic of the executor's thread. It raises the alarm, which notifies the threads that depend
-/// on this one. It then shuts down the executor's connections, so that their peers do not keep waiting.
+/// A guard that reacts when the executor's thread panics. First it raises the alarm, a callback that notifies the
+/// threads that depend on this executor. Then it shuts down the executor's sockets, so that the remote ends do not keep
+/// waiting.
 #[derive(Default)]
 struct PanicGuard {
     alarm: Cell<Option<AlarmGuard>>,
@@ -213,8 +214,8 @@ impl JoinHandle {
 /// Runs the future that `make` returns on a dedicated executor. The executor's thread is named `name`, and is pinned to
 /// `core` if one is given.
 ///
-/// A new executor stalls for tens of milliseconds the first time that it sleeps. This function blocks until the
-/// executor has created its io_urings and has finished that first sleep.
+/// This function blocks until the executor has created its io_urings and has slept once. A new executor's first sleep
+/// stalls it for tens of milliseconds. Waiting here ensures that the stall is over before the future starts.
 ///
 /// When the future is done, all tasks of the executor are canceled and dropped. The thread then ends, unless the
 /// executor is kept for reuse (`Options::is_pooled`).
@@ -446,14 +447,14 @@ pub async fn yield_now() {
     .await;
 }
 
-/// Tracks how long a task has run since glommio last polled its io_urings, so that the task can yield before it starves
-/// I/O. glommio polls only when no task is ready. But a task can stay ready forever, for example if two of its futures
-/// keep waking each other. Such a task must yield explicitly.
+/// Makes a busy task yield before it starves I/O. glommio polls its io_urings only when no task is ready. A task can
+/// stay ready forever, for example if two of its futures keep waking each other. This type therefore adds up the task's
+/// run time since the last poll, and yields at a limit.
 #[derive(Debug, Default)]
 pub struct Shift {
     worked: Duration,
-    /// A copy of the counter [`Local::looks`], taken when `worked` started counting. A different value in the counter
-    /// means that glommio has polled its io_urings since then. `worked` then restarts at zero.
+    /// The value of the poll counter [`Local::looks`] when `worked` was last reset. If the counter has changed since
+    /// then, glommio has polled its io_urings, and `worked` restarts at zero.
     looks: u64,
 }
 
@@ -517,9 +518,9 @@ const YIELD_SLOT: u32 = 1;
 const SLOTS_RESERVED: u64 = 1 << ROOM_SLOT | 1 << YIELD_SLOT;
 
 thread_local! {
-    /// The state of the executor that runs on this thread. It is in a `ManuallyDrop`, so that it is leaked if the
-    /// thread panics. The state holds glommio handles, and after a panic glommio's reactor is destroyed before the
-    /// thread locals. Dropping the handles without a reactor would abort the process.
+    /// The state of the executor that runs on this thread. `ManuallyDrop` deliberately leaks the state if the thread
+    /// panics. After a panic, glommio's reactor is destroyed before the thread locals. The state holds glommio handles,
+    /// and dropping them without a reactor would abort the process.
     static LOCAL: RefCell<Option<ManuallyDrop<Rc<Local>>>> = const { RefCell::new(None) };
 }
 
@@ -531,8 +532,9 @@ pub(crate) struct Local {
     yielding: RefCell<Vec<Waker>>,
     /// Counts how often [`YIELD_SLOT`] has been signaled. A task that has yielded resumes when this count changes.
     turn: Cell<u64>,
-    /// A counter that lets a task detect that glommio has polled its io_urings. It grows whenever a read of the wake-up
-    /// socket (`bell`) completes after waiting. Only such a poll can complete that read.
+    /// A task watches this counter to find out whether glommio has polled its io_urings. The counter grows each time a
+    /// pending read of the wake-up socket (`bell`) completes. That proves a poll, because glommio completes a pending
+    /// read only when it polls.
     looks: Cell<u64>,
     tasks: RefCell<BTreeMap<u64, glommio::Task<()>>>,
     next_task: Cell<u64>,

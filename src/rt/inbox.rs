@@ -146,8 +146,8 @@ impl<T: Send> Sender<T> {
     pub async fn send(&self, message: T) -> Result<(), SendError<T>> {
         let mut message = Some(message);
         poll_fn(|cx| {
-            // If the inbox is full, register for a wake-up and retry. Space may have been freed just before the
-            // registration.
+            // If the inbox is full, register for a wake-up, then try once more. The receiver may have freed space just
+            // before we registered, and we would get no wake-up for that.
             for last_try in [false, true] {
                 let Some(unsent) = message.take() else { panic!("a send was polled after completion") };
                 match self.try_send(unsent) {
@@ -266,8 +266,8 @@ pub struct Receiver<T> {
     /// The queued messages. `None` only while the receiver is being dropped.
     queue: Option<flume::Receiver<T>>,
     shared: Arc<Shared>,
-    /// This inbox's slot in the bell that wakes the executor (see `rt/bell.rs`). `None` until the inbox is bound to an
-    /// executor.
+    /// The bit that signals this inbox in the executor's wake-up mechanism (see `rt/bell.rs`). `None` until the inbox
+    /// is bound to an executor.
     slot: Option<u32>,
 }
 
@@ -342,8 +342,8 @@ impl<T: Send> Receiver<T> {
             }
             match limit {
                 None => thread::park(),
-                // `park_timeout` may return early without a message. This method may then return 0, because `limit` is
-                // only an upper bound on the wait.
+                // `park_timeout` may wake up early although no message has arrived, and this method then returns 0.
+                // That is allowed, because `limit` is only an upper bound on the wait.
                 Some(limit) => {
                     thread::park_timeout(limit);
                     parked_out = true;
@@ -391,9 +391,9 @@ impl<T: Send> Receiver<T> {
                 return Err(Closed);
             }
             if is_over {
-                // The inbox is closed, but this call must return the last messages instead of `Closed`. Wake the
-                // receiver, so that it calls again and gets `Closed`. Otherwise it could sleep forever: if `waiting`
-                // was not set when the inbox closed, the close woke no one.
+                // The inbox is closed, but this call must deliver the last messages, so it cannot return `Closed`. Wake
+                // the receiver, so that it calls again and gets `Closed`. Otherwise the receiver could sleep forever,
+                // because closing the inbox woke it only if `waiting` was set at that moment.
                 self.shared.wake_receiver();
             }
             break;
@@ -431,9 +431,9 @@ impl<T> Drop for Receiver<T> {
         // Drop the queue first, so that senders woken here find it disconnected.
         drop(self.queue.take());
         self.shared.wake_senders();
-        // Return the receiver's wake-up slot to the executor that owns it. Only that executor's thread can do so. A
-        // receiver is dropped on another thread only when its executor is stopping or abandoned. The slot is then no
-        // longer needed.
+        // Return the receiver's wake-up slot to its executor, but only if we are on that executor's thread. Other
+        // threads cannot return the slot, and do not need to. They drop a receiver only when its executor is stopping
+        // or abandoned, so the slot will not be reused.
         if let (Some(Owner::Slot { bell, slot }), Some(local), Some(_)) =
             (self.shared.owner.get(), Local::try_current(), self.slot)
             && Arc::ptr_eq(bell, local.bell())
@@ -443,8 +443,8 @@ impl<T> Drop for Receiver<T> {
     }
 }
 
-/// The slot that a `Doorbell` signals to wake the receiving thread, which sleeps in its own io_uring. A slot is a bit
-/// that identifies the source of a wake-up. The receiving thread uses no other slot, so a constant is enough.
+/// The slot that a `Doorbell` signals to wake the receiving thread. A slot is a bit that tells a thread which source
+/// woke it. A thread with a doorbell uses no other slot, so the slot number can be a constant.
 const DOORBELL_SLOT: u32 = 0;
 
 /// A handle that wakes a thread sleeping in its io_uring ([`Receiver::attach_doorbell`]). It can be cloned and used

@@ -31,8 +31,8 @@ pub fn open_files() -> io::Result<Limit> {
     get(libc::RLIMIT_NOFILE)
 }
 
-/// The process's limit on locked memory, in bytes. An executor refuses to start if this limit is below 512 KiB,
-/// although it needs only 192 KiB.
+/// The process's limit on locked memory, in bytes. An executor starts only if the limit is at least 512 KiB, even
+/// though it actually locks just 192 KiB.
 pub fn locked_memory() -> io::Result<Limit> {
     get(libc::RLIMIT_MEMLOCK)
 }

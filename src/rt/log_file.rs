@@ -27,7 +27,8 @@ pub fn standard_output() -> io::Result<File> {
     Ok(io::stdout().as_fd().try_clone_to_owned()?.into())
 }
 
-/// Opens a file for appending, and creates it and its folder if they are missing. Pipes and devices are never rotated.
+/// Opens a file for appending. Creates the file and its folder if they are missing. `rotation` applies only to a
+/// regular file, and is ignored for a pipe or device.
 ///
 /// On a regular file, each write appends all of its bytes or none, and `flush` syncs the file. The returned writer
 /// keeps working if another program renames, deletes or truncates the file.
@@ -77,8 +78,9 @@ impl LogFile {
     /// Renames the log file to the first backup, `.1`. To make room, each older backup first moves up by one: `.1`
     /// becomes `.2`, and so on. If all numbers are in use, this overwrites the oldest backup.
     ///
-    /// Only the backups below the first unused number move. This matters when a rotation fails halfway and leaves a gap
-    /// in the numbers. The retry then fills the gap instead of overwriting another backup.
+    /// Only the backups below the first unused number move. For example, if `.1` and `.3` exist, `.1` becomes `.2`, and
+    /// `.3` stays. A rotation that fails halfway leaves such a gap in the numbers. The next attempt then fills the gap
+    /// instead of overwriting another backup.
     fn rotate(&self, backups: u32) -> io::Result<()> {
         let backup = |number: u32| self.path.with_added_extension(number.to_string());
         let last = (1..backups).find(|number| !backup(*number).exists()).unwrap_or(backups);

@@ -35,8 +35,8 @@ impl Usage {
 /// The memory limits of this process.
 #[derive(Clone, Debug)]
 pub struct Memory {
-    /// The lower of two values, in bytes: the machine's memory, and the cgroup limit in `memory.stat`. That limit also
-    /// covers ancestor cgroups that this process cannot see.
+    /// The machine's memory in bytes, or the cgroup limit from `memory.stat` if that is lower. `memory.stat` reports
+    /// the lowest limit among the process's cgroup and its ancestors, including ancestors that the process cannot see.
     machine: u64,
     /// The files that hold the limits of the process's control groups. These limits may change at run time.
     groups: Vec<PathBuf>,
@@ -59,8 +59,9 @@ impl Memory {
         Some(Self { machine, groups, address_space, data })
     }
 
-    /// Returns the usage and the limit for the kind of memory that has the fewest bytes left. Three kinds have their
-    /// own limits: resident memory, address space, and the total of heap and stacks. Each call reads a few small files.
+    /// Reports how close the process is to running out of memory. Resident memory, address space and data memory (heap
+    /// plus stacks) each have their own limit. The result describes whichever of the three has the fewest bytes left.
+    /// Each call reads a few small files.
     pub fn usage(&self) -> Option<Usage> {
         let [all, resident, shared, _, _, data] = sizes()?;
         let group = self.groups.iter().filter_map(|file| read_limit(file)).min().unwrap_or(u64::MAX);

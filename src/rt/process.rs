@@ -79,7 +79,8 @@ pub fn open_files() -> Option<u64> {
     counted.or_else(|| Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64))
 }
 
-/// The bytes that an unprivileged user can still write to a folder's file system, and the size of that file system.
+/// Returns the free space and the total size of the file system that contains `folder`, in bytes. The free space counts
+/// only what an unprivileged user can write.
 pub fn disk_space(folder: &Path) -> Option<(u64, u64)> {
     let folder = fs::File::open(folder).ok()?;
     // SAFETY: an all-zero struct is valid, the call writes at most its size, and the descriptor is open.

@@ -46,14 +46,17 @@
 //! A durable write is slower (140 to 260 µs) if it goes to blocks that are preallocated but have never been written. To
 //! avoid that delay, `storage` writes each log segment once in full before the log uses it.
 //!
-//! **If O_DIRECT is refused** (tmpfs, some overlays), files are opened without it; see [`Ring::is_direct`]. The
-//! durability guarantees are the same, but they need one extra step. After the server restarts, the page cache may
-//! still hold data that never reached the device. So `drop_cache` evicts a file from the page cache before the server
-//! reads the file.
+//! **If O_DIRECT is refused** (tmpfs, some overlays), files are opened without it; see [`Ring::is_direct`]. Writes are
+//! just as durable, but reads need an extra step. After a restart, the page cache may still hold data that never
+//! reached the device. The server must not mistake that data for durable, so `drop_cache` evicts a file from the cache
+//! before it is read.
 //!
-//! **Two folders.** If snapshots are kept apart from the log ([`Options::snapshot_folder`]), a file's name determines
-//! its folder ([`is_beside_snapshots`]). Each folder is locked and tested separately at startup, and has its own
-//! durability method. A file in the wrong folder is an error, because ignoring it would lose its data.
+//! **Two folders.** The snapshots and the log may be in separate folders ([`Options::snapshot_folder`]). A file's name
+//! then determines which folder it belongs in ([`is_beside_snapshots`]). At startup, each folder is locked and tested,
+//! and gets its own method for durable writes.
+//!
+//! Startup fails if a file is in the wrong folder. The server would not look for the file there, and would lose its
+//! data.
 //!
 //! **In-flight buffers.** The kernel holds pointers into the blocks of pending writes. Each block stays in `under_way`
 //! until its write completes. When the ring is dropped, it waits for all pending writes.
@@ -93,8 +96,8 @@ const _: () = assert!(ENTRIES as usize > UNDER_WAY_MAX);
 /// The `user_data` value of the ring entry that polls the doorbell's eventfd. For a disk operation, `user_data` is the
 /// operation's index in `under_way`.
 const BELL_DATA: u64 = u64::MAX;
-/// The maximum length in bytes of a durable write that may use a blocking system call instead of the ring. The module
-/// documentation gives the reason.
+/// A durable write of up to this many bytes may use a blocking system call. Longer writes always use the ring. The
+/// module documentation gives the reason.
 const CALL_LEN_MAX: usize = 128 << 10;
 /// The maximum number of bytes per read call.
 const READ_LEN: usize = 1 << 20;
@@ -109,9 +112,9 @@ pub struct Ring {
     files: BTreeMap<FileId, OpenFile>,
     next_file: u32,
     under_way: [Option<UnderWay>; UNDER_WAY_MAX],
-    /// Completed writes that still need a sync. Each element holds the file and the index of the write's `Completion`.
-    /// The index refers to the `done` list that `collect` is filling. After the sync, its duration and any error are
-    /// stored in that `Completion`.
+    /// The completed writes that still need a sync. `collect` has already added a `Completion` for each write to its
+    /// `done` list. Each element here holds the write's file and the index of that `Completion` in `done`. After the
+    /// sync, the `Completion` is updated with the sync's duration and any error.
     unsynced: Vec<(FileId, usize)>,
     /// Operations that completed synchronously and have not been collected.
     finished: Vec<Completion>,
@@ -205,8 +208,8 @@ impl Ring {
             this.probe(folder)?;
             let folder = &mut this.folders[folder];
             if !folder.direct && options.durability.is_none() {
-                // Without O_DIRECT, RWF_DSYNC is no faster, because it leaves the sync to a kernel worker thread. So
-                // use fdatasync.
+                // Use a plain write followed by fdatasync. A single write with RWF_DSYNC would be no faster here.
+                // Without O_DIRECT, such a write leaves the sync to a kernel worker thread.
                 folder.durability = Durability::WriteThenSync;
             }
         }
@@ -406,8 +409,8 @@ impl Ring {
         }
     }
 
-    /// Syncs the files of the writes in `unsynced`, once per file. If a sync fails, that file's writes are marked as
-    /// failed in `done`.
+    /// Makes the writes in `unsynced` durable, with one sync per file. If a sync fails, all of these writes to that
+    /// file are marked as failed in `done`.
     fn sync_written(&mut self, done: &mut [Completion]) {
         self.unsynced.sort_unstable();
         for writes in self.unsynced.chunk_by(|one, other| one.0 == other.0) {
@@ -705,9 +708,9 @@ impl Disk for Ring {
             }
         };
         self.under_way[slot] = Some(UnderWay { token, what: What::File(file, kind), since: Instant::now() });
-        // SAFETY: the block's bytes are on the heap, so moving the block does not move them. They stay untouched in
-        // `under_way` until the completion, and `close` refuses to close the file until then. Dropping the ring waits
-        // for the completion.
+        // SAFETY: the block and the file stay valid until the operation completes. The block's bytes are on the heap,
+        // so moving the block into `under_way` does not move them. Nothing touches them there until the completion, and
+        // `close` refuses to close the file until then. Dropping the ring also waits for the completion.
         unsafe { self.push(&entry.user_data(slot as u64)) };
         self.enter(0).map_err(|error| disk_error("submit", &self.file(file).name, 0, &error))
     }

@@ -64,7 +64,8 @@ impl Scratch {
 
 /// Bytes that an ordinary user may still write to this file's file system.
 fn free_bytes(file: &File) -> io::Result<u64> {
-    // SAFETY: an all-zero statvfs is valid, the call writes at most its size, and the descriptor is open.
+    // SAFETY: all zeros is a valid value for a `statvfs` struct. `fstatvfs` writes only within that struct, and the
+    // descriptor is open.
     let room = unsafe {
         let mut room: libc::statvfs = std::mem::zeroed();
         if libc::fstatvfs(file.as_raw_fd(), &raw mut room) != 0 {

@@ -1,13 +1,14 @@
 //! A TCP connection within one executor. An idle connection holds no buffer, only a pending poll in the ring.
 //!
-//! A read waits for the poll, then receives into a scratch buffer that all connections of the executor share. One read
-//! therefore returns all requests that have arrived. A write tries the system call first and arms a poll only if the
-//! kernel's buffer is full. Reads and writes are independent: a task that waits for requests does not block a task that
-//! writes responses.
+//! A read waits until the poll reports data. It then receives the data into a large scratch buffer, so that one read
+//! returns all requests that have arrived. All connections of the executor share that buffer.
 //!
-//! A read costs only one system call. glommio's stream type, which does the polling, first calls recv(2). If the data
-//! does not fill the buffer, glommio immediately queues the next poll in the ring. That poll needs no system call of
-//! its own, because the executor submits all queued entries together anyway.
+//! A write tries the system call first, and polls only if the kernel's buffer is full. Reads and writes are
+//! independent: a task that waits for requests does not block a task that writes responses.
+//!
+//! A read costs only one system call, recv(2), which glommio's stream type makes. If the received data does not fill
+//! the buffer, glommio immediately queues a poll in the ring to wait for more. That poll needs no system call of its
+//! own, because the executor submits all queued entries together anyway.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;

@@ -1,5 +1,5 @@
-//! Accepts client connections, with one task per port, and assigns each to the shard with the fewest connections. The
-//! [`Doorman`] moves a client port when a reconfiguration changes it.
+//! Accepts client connections and assigns each one to the shard with the fewest connections. Each client port has its
+//! own task. If a reconfiguration changes a port's address or number, the [`Doorman`] starts to listen at the new one.
 //!
 //! Shards have no listeners of their own. With one listener per shard, the kernel would assign connections by hash,
 //! which can spread a hundred sessions very unevenly.
@@ -36,8 +36,8 @@ const FILES_TOLD_PAUSE: Duration = Duration::from_secs(60);
 /// Delay before retrying a port that could not be opened.
 const BIND_PAUSE: Duration = Duration::from_secs(1);
 
-/// How long the acceptor waits for an address change when it has no port to retry. The value is arbitrary: after the
-/// timeout, the acceptor simply waits again.
+/// How long the acceptor waits for an address change when it does not need to retry opening a port. The value is
+/// arbitrary: after the timeout, the acceptor simply waits again.
 const LONG: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// This server's client addresses, from its `server.N` line in the ensemble's configuration. If a field is `None`, the
@@ -63,8 +63,8 @@ pub(super) struct Doorman {
 
 struct OpenDoor {
     door: Door,
-    /// A weak reference. The accepting task must be the listener's only owner, so that the listener is dropped when the
-    /// server stops.
+    /// This reference is weak so that it does not keep the port open. The task that accepts connections owns the
+    /// listener, and drops it when the server stops.
     listener: Weak<Listener>,
     close: Rc<Signal>,
 }
@@ -89,8 +89,9 @@ impl Doorman {
         spawn_local(async move { or(run((listener, door), limits, shared, shards), close.wait()).await });
     }
 
-    /// Moves the client ports to each new address that arrives on the channel `places`, until that channel is closed.
-    /// If a port cannot be opened, this function retries until the port opens or a newer address arrives for it.
+    /// Moves the client ports whenever a new address arrives on the channel `places`. If a port cannot be opened at its
+    /// new address, this function keeps retrying. A newer address for that port replaces the one that failed. The
+    /// function returns when the channel is closed.
     pub(super) async fn stay(mut self, mut places: Receiver<ClientPlaces>) {
         let (mut client, mut secure_client) = (None, None);
         let mut told = Vec::new();
@@ -209,9 +210,9 @@ impl Limits {
     }
 }
 
-/// A drop guard that removes a connection from the connection counts if it never reaches its shard. The accepting task
-/// counts a connection first, and then passes it to a shard. Between these steps, a change of the client port's address
-/// can cancel the task, which drops the connection.
+/// A drop guard that keeps the connection counts correct if a connection never reaches its shard. The accepting task
+/// first counts a connection, and then passes it to a shard. The task can be canceled between these steps, when the
+/// client port's address changes. The guard then subtracts the connection again.
 struct Counted<'a> {
     shared: &'a SharedCounts,
     shard: u8,

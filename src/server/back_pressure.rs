@@ -14,9 +14,9 @@
 /// A connection's requests are not executed while this many response bytes are unsent.
 const OUT_PAUSE_BYTES: usize = 1 << 20;
 
-/// The higher limit on unsent response bytes for a client that has [`READ_AHEAD_MAX`] bytes of requests waiting. Such a
-/// client probably sends all its requests before it reads a response. With the normal limit, the server would wait for
-/// the client to read. The client would wait for the server to read, so both would be stuck.
+/// A higher limit on unsent response bytes, which avoids a deadlock. It applies once a client has [`READ_AHEAD_MAX`]
+/// bytes of requests waiting. Such a client probably sends all its requests before it reads a response. With the normal
+/// limit, the client and the server would each wait for the other to read.
 const OUT_AHEAD_BYTES: usize = 16 << 20;
 
 /// Maximum bytes of requests that are read ahead while the client is not reading its responses.
@@ -44,9 +44,9 @@ impl BackPressure {
         self.pauses_requests() && self.read_ahead < READ_AHEAD_MAX
     }
 
-    /// Whether the client has sent new data while its requests are paused, which shows that the client is alive. The
-    /// callback `has_unread_news` checks the socket for such data. It costs a system call, so it is called only during
-    /// a pause.
+    /// Whether a paused client has sent new data that the shard has not read yet. Such data counts as a heartbeat. The
+    /// callback `has_unread_news` looks for that data in the socket. This costs a system call, so the callback runs
+    /// only while the client's requests are paused.
     #[inline]
     pub fn has_unread_heartbeat(self, has_unread_news: impl FnOnce() -> bool) -> bool {
         self.pauses_requests() && has_unread_news()

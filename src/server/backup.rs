@@ -25,9 +25,9 @@ impl Backup {
     /// includes the list of sessions.
     pub fn new(observation: Observation) -> Self {
         let Observation { version, replica, status, .. } = observation;
-        // The backup must list the session of every ephemeral, or that ephemeral would never be deleted after a
-        // restore. The replica's session list is not enough, because it can be slightly newer than the tree. It may
-        // then lack a session that has just ended, so take the sessions from the ephemerals as well.
+        // The backup must list the session of every ephemeral. Otherwise that ephemeral would never be deleted after a
+        // restore. The replica's session list can be slightly newer than the tree, so it may lack a session that has
+        // just ended. Therefore also add every session that owns an ephemeral in the tree.
         let timeout_ms = status.about.conf.timeout_min_ms.cast_signed();
         let mut sessions: BTreeMap<_, _> = version.ephemeral_sessions().map(|session| (session, timeout_ms)).collect();
         sessions.extend(replica.iter().flat_map(|report| &report.sessions).map(|one| (one.session, one.timeout_ms)));

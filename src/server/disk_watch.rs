@@ -1,10 +1,12 @@
 //! Warns about a slow disk (`fsync.warningthresholdms`), even while an operation hangs.
 //!
-//! The log thread may be blocked in a system call for minutes, and cannot print a warning during that time. So it
-//! stores the start time of each disk operation ([`DiskWatch`]), and the replica checks that time at every tick
-//! ([`HangWatch`]). The log thread itself warns about slow operations that have ended ([`SlowOperations`]). The replica
-//! counts both hanging and completed slow operations in `zk_fsync_threshold_exceed_count`. Operations that overlap in
-//! time count once, because one stall of the disk delays all of them.
+//! The log thread cannot warn while it is blocked in a system call, which may last for minutes. The replica therefore
+//! warns about hanging operations. The log thread stores the start time of each disk operation ([`DiskWatch`]), and the
+//! replica checks it at every tick ([`HangWatch`]). Once a slow operation has ended, the log thread itself warns about
+//! it ([`SlowOperations`]).
+//!
+//! The replica counts both hanging and completed slow operations in `zk_fsync_threshold_exceed_count`. Operations that
+//! overlap in time count once, because one stall of the disk delays all of them.
 //!
 //! The callers supply the time, so that the simulator can run this code.
 
@@ -83,8 +85,8 @@ impl HangWatch {
         self.note_slow(Instant(since)..now)
     }
 
-    /// Notes that an operation was slow during `span`. Returns true if `span` starts after all earlier spans have
-    /// ended. The caller should then count it as a new slow operation.
+    /// Records that an operation was slow during `span`, and returns true if the caller should count it. It counts only
+    /// if it started after all earlier slow operations had ended. This way, one disk stall is counted only once.
     pub fn note_slow(&mut self, span: Range<Instant>) -> bool {
         let is_new = span.start >= self.counted_until;
         self.counted_until = self.counted_until.max(span.end);
@@ -98,9 +100,9 @@ pub struct SlowOperations {
     threshold: Duration,
     quiet_until: Instant,
     unsaid: u64,
-    /// The start and end of the log core's last slow step, until `settled` logs a warning about it. If a slow log write
-    /// completes first, one disk stall has delayed both the step and the write. `written` then clears this field, so
-    /// that the stall is reported only once.
+    /// The start and end of a slow step of the log core that has not been reported yet. Normally `settled` logs a
+    /// warning about it. But the step may have been slow because of a disk stall that also delayed a log write. So
+    /// `written` clears this field when a slow write completes, and the stall is reported only once.
     step: Option<Range<Instant>>,
 }
 

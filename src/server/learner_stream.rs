@@ -30,9 +30,9 @@ const STATE_PIECE_BYTES: usize = 1 << 20;
 /// stream. Each stream takes a thread, a few megabytes and one of the executor's 64 inboxes.
 const STREAMS_MAX: usize = 32;
 
-/// The stream limit for a learner of this rank: voter, observer or stranger (a server outside the configuration). The
-/// learner gets a new stream only if the total number of running streams, for all ranks, is below this limit. Observers
-/// and strangers have lower limits, so that some streams always remain for voters.
+/// Returns how many streams may run before a learner of this rank is refused a new one. All running streams count,
+/// whichever learners they serve. Observers and strangers (servers outside the configuration) have lower limits than
+/// voters, so some streams always remain for voters.
 const fn streams_max(rank: LearnerRank) -> usize {
     match rank {
         LearnerRank::Voter => STREAMS_MAX,
@@ -62,8 +62,8 @@ impl LearnerStreams {
         self.stream(rank, "zoo-log-reader", move |pieces| send_log(folder, after, through, pieces))
     }
 
-    /// Streams a snapshot. The stream holds its version of the tree until that version is fully serialized. If clients
-    /// overwrite data in the meantime, the old data stays in memory.
+    /// Streams a snapshot to a learner. The stream keeps one version of the tree alive until it has serialized all of
+    /// it. So data that clients overwrite during that time stays in memory.
     pub(super) fn state(&self, rank: LearnerRank, state: SnapWriter) -> Start {
         let folder = self.log_folder.clone();
         self.stream(rank, "zoo-state", move |pieces| send_state(&folder, state, pieces))

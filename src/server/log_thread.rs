@@ -21,9 +21,9 @@ use super::options::ConfigStore;
 /// Maximum number of commands taken from the inbox at a time.
 const INBOX_TAKE_MAX: usize = 64;
 
-/// Minimum sleep between two slices of background work (a snapshot or a purge). If a batch must be written, the thread
-/// skips the sleep or wakes up early. The sleep lets other threads on the same core acknowledge durable writes to
-/// clients, and keeps the disk free for log writes.
+/// How long the thread sleeps between two slices of background work (a snapshot or a purge). The sleep keeps the disk
+/// free for log writes. It also gives other threads on the same core time to answer clients whose writes are now
+/// durable. If a batch must be written, the thread skips the sleep or wakes up early.
 const SLICE_PAUSE: Duration = Duration::from_micros(100);
 
 /// Why the thread ended.
@@ -51,7 +51,8 @@ pub(super) fn run(
     let mut commands = Vec::with_capacity(INBOX_TAKE_MAX);
     let mut completions = Vec::new();
     loop {
-        // After this call, any new command wakes the thread. The call fails only if the replica is gone.
+        // Once this call has emptied the inbox, any new command wakes the thread. The call fails only if the replica is
+        // gone.
         let Ok(taken) = inbox.try_recv_many(&mut commands, INBOX_TAKE_MAX) else { return Ended::Closed };
         for command in commands.drain(..) {
             match command {

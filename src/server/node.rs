@@ -67,8 +67,9 @@ const LOG_INBOX_MAX: usize = 2 * (SEGMENT_LEN_MAX as usize / BLOCK_LEN) + 1024;
 /// The scheduler's time slices for threads that share a core. If a thread wakes up and has a shorter slice than the
 /// running thread, it runs at once. The slices therefore act as priorities.
 ///
-/// The log comes first, because everything else waits for the disk. The shard is next, because its client is waiting.
-/// The replica is last, because it has already passed its work to the log and the shard.
+/// The log thread has the highest priority, because all other work waits for the disk. A shard has the second highest,
+/// because a client is waiting for it. The replica has the lowest. By the time the other two wake up, the replica has
+/// already handed its work to them.
 const LOG_TURN: Duration = limits::TURN_MIN;
 const SHARD_TURN: Duration = Duration::from_micros(200);
 const REPLICA_TURN: Duration = Duration::from_micros(300);
@@ -93,9 +94,9 @@ pub enum StartError {
     Thread(std::io::Error),
 }
 
-/// Entries per io_uring of an embedded server's executor. Some kernels count io_uring queues as locked memory, which is
-/// usually limited to 8 MiB (`ulimit -l`). With this depth a server locks at most 300 KiB, so more than 20 servers fit
-/// within that limit.
+/// The number of entries in each io_uring of an embedded server's executor. It is small so that many servers can run at
+/// once. Some kernels count io_uring queues as locked memory, which is usually limited to 8 MiB (`ulimit -l`). With
+/// this value, one server locks at most 300 KiB, so more than 20 servers fit.
 const EMBEDDED_RING_DEPTH: usize = 256;
 
 /// Whether a server has its process to itself.
@@ -164,9 +165,10 @@ fn open_doors(options: &Options) -> Result<(Vec<OpenDoor>, [Option<SocketAddr>; 
     Ok((doors, addresses))
 }
 
-/// Builds the in-memory history from the newest log records. The leader uses this history to synchronize learners. A
-/// history must know the zxid that precedes its first entry, but the predecessor of the oldest record is unknown. So
-/// the history omits the oldest record and starts after it.
+/// Builds the in-memory history from the newest log records. The leader uses this history to synchronize learners.
+///
+/// The oldest record is left out. A history must know the zxid just before its first entry, and the oldest record
+/// supplies that zxid.
 fn history(options: HistoryOptions, zxid: Zxid, records: Vec<(Zxid, Bytes)>) -> History {
     match records.first() {
         Some(&(base, _)) if records.last().is_some_and(|(last, _)| *last == zxid) => {
@@ -178,10 +180,10 @@ fn history(options: HistoryOptions, zxid: Zxid, records: Vec<(Zxid, Bytes)>) -> 
 
 /// Makes the limits on log records, transactions and proposals agree with each other.
 fn align_lengths(options: &mut Options) {
-    // `record_len` is the number of bytes that the log must have room for, even when low disk space shortens its
-    // segments. An ensemble member needs room for the largest record, because other servers may accept one. A
-    // standalone server needs room only for one request. A request writes one record, or two if it upgrades a local
-    // session to a global one.
+    // When disk space is low, the log creates shorter segments, but it must still have room for `record_len` bytes. An
+    // ensemble member needs room for the largest possible record, because it must also log writes that other servers
+    // accepted. A standalone server needs room only for the records of one request. That is one record, or two if the
+    // request upgrades a local session to a global one.
     let record_len = match &options.ensemble {
         Some(_) => options.storage.record_len_max,
         None => options.pipeline.txn_bytes_max.saturating_add(2 * TXN_OVERHEAD_BYTES),
@@ -370,8 +372,9 @@ fn spawn_executors(
             let inbox = (to_shards[usize::from(number)].clone(), inbox);
             let shard = shard::run(number, shard_options, shared, (standing, version), inbox, to_replica);
             match replica {
-                // Run the replica and the shard in one task. Otherwise the shard's exit could drop the replica before
-                // the replica has notified the other threads.
+                // Run the replica and the shard in one task, which ends only when both have finished. With separate
+                // tasks, the executor would stop when the shard exits. The replica could then be dropped before it has
+                // notified the other threads.
                 Some(replica) => drop(zip(replica(), shard).await),
                 None => shard.await,
             }

@@ -319,8 +319,9 @@ pub struct ShardOptions {
     pub sasl: Option<SaslOptions>,
     /// The TLS options for clients, or `None` if TLS is disabled.
     pub tls: Option<TlsOptions>,
-    /// How long a connection may take to establish a session. A connection with a session is closed if it stays silent
-    /// for its session timeout plus this time.
+    /// How long a connection may take to establish a session. This value is also a grace period for connections that
+    /// have a session. The server closes such a connection after it has been silent for its session timeout plus this
+    /// period.
     pub sessionless_timeout: Duration,
     /// Whether clients may connect while this server leads (`leaderServes`).
     pub leader_serves: bool,

@@ -97,8 +97,8 @@ impl ApacheFolders {
 
 /// Decides whether to use this server's own data folder or Apache's. Returns `None` if Apache's folder has no data.
 ///
-/// Set `wants_end` to find out where the history in this server's folder ends ([`Judged::own`]). Without that flag, the
-/// function reads this history only if the decision depends on it.
+/// If `wants_end` is true, the function always reads this server's own folder to find where its history ends
+/// ([`Judged::own`]). Otherwise, it reads that history only when the decision requires it.
 ///
 /// # Errors
 /// If either folder cannot be read.

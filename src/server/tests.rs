@@ -559,8 +559,8 @@ fn batched_lookups_do_not_change_the_responses_to_pipelined_requests() {
     server.stop();
 }
 
-/// The number of children for which `getAllChildrenNumber` takes longest. Up to this size the server counts by visiting
-/// every child. For a larger subtree it reads a stored count.
+/// The worst case for `getAllChildrenNumber`: a znode with this many children takes the longest to count. Up to this
+/// size, the server visits every child. For a larger subtree, it just reads a stored count.
 const SLOWEST_TO_COUNT: usize = crate::tree::LARGE as usize - 1;
 
 /// One client pipelines many slow requests. The other clients of its shard are served between them.
@@ -654,8 +654,9 @@ fn a_client_that_never_stops_sending_does_not_starve_other_clients() {
     flooding.join().expect("the flooding thread ends when the server stops");
 }
 
-/// Many clients pipeline reads that wait for the same write, and then never read their responses. When the write
-/// completes, the server must not answer all of these reads. It must stop at the limit on unsent responses.
+/// The limit on unsent responses also applies to reads that were queued after a write. Here, many clients send reads
+/// that all wait for the same write. These clients never take the responses from their sockets. When the write
+/// completes, the server must stop answering the reads once it reaches the limit.
 #[test]
 fn reads_queued_after_a_write_respect_the_limit_on_unsent_responses() {
     const DATA: usize = 1_000_000;
@@ -784,7 +785,8 @@ fn a_new_leader_reports_the_first_zxid_of_its_epoch() {
 fn a_panic_in_a_component_stops_the_server() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut options = Options::in_folder(folder.path());
-    // The 20th disk write or sync panics, either while the log is prepared or during a client's request.
+    // Inject a panic into the 20th disk operation, counting writes and syncs. That operation happens either while the
+    // log is being prepared or during a client's request.
     options.fault = Some("panic:20".parse().expect("a fault"));
     let server = Server::start(options).expect("starts");
     // The server may stop at any point of this exchange. The client must then get an error or EOF, not a timeout.

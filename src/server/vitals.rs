@@ -20,11 +20,13 @@ const LATE_TICKS: u32 = 2;
 const LATE_MIN: Duration = Duration::from_secs(2);
 
 /// A thread counts as stuck only after this many ticks without progress. The value equals the default maximum session
-/// timeout. By then the clients' sessions have timed out, so restarting the server does no further harm.
+/// timeout. After such a long stall, the clients' sessions have timed out anyway. So if a failed health check then
+/// restarts the server, the clients lose nothing more.
 const STUCK_TICKS: u32 = 20;
 const STUCK_MIN: Duration = Duration::from_secs(5);
 
-/// The latest signs of life from the shards, the replica and the log thread's disk. Health checks read them.
+/// Records when the shards, the replica and the disk last made progress. Health checks use these times to detect a
+/// stalled server.
 #[derive(Debug, Default)]
 pub(super) struct Vitals {
     /// When each shard last ran its periodic work.
@@ -126,9 +128,9 @@ const fn role(standing: Standing) -> Option<Role> {
     }
 }
 
-/// Lists the problems that a health check reports only as warnings. With these problems the server still counts as
-/// ready, because clients can still read. If memory is low, clients must also be able to connect, so that they can
-/// delete znodes to free memory.
+/// Lists the problems that a health check reports only as warnings. The server still counts as ready, because clients
+/// can still read. A server that is low on memory must also stay reachable, so that clients can delete znodes to free
+/// memory.
 fn warnings(condition: &Condition) -> Vec<String> {
     let has_diverged = condition.ensemble.as_ref().is_some_and(|ensemble| ensemble.digest_mismatches > 0);
     let all = [

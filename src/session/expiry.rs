@@ -4,9 +4,9 @@
 //! Client activity (a touch) usually does not move a session to another bucket. It only records the new deadline in the
 //! session. The session moves later, when its old bucket is due.
 //!
-//! The exception is a new deadline that falls in an earlier bucket. The session is then added to that bucket at once,
-//! and its `filed` field records that bucket. The entry in the old bucket remains, but is stale because it no longer
-//! matches `filed`.
+//! If the new deadline falls in an earlier bucket, the move cannot wait, so the session joins that bucket at once. Its
+//! entry in the old bucket is not removed. The session's `filed` field names its current bucket, so the stale entry can
+//! be recognized and skipped later.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! The undo journal for a leader's sessions. Each entry holds the state that a session had before an uncommitted
-//! transaction. The time for a rollback is proportional to the number of entries that it undoes. The journal can also
-//! reconstruct the sessions as they were at any zxid since the last commit.
+//! An undo journal, which lets a leader roll back uncommitted changes to its sessions. Each entry holds the state that
+//! a session had before one uncommitted transaction. A rollback takes time proportional to the number of entries that
+//! it undoes. The journal can also reconstruct the sessions as they were at any zxid since the last commit.
 
 use std::collections::{BTreeMap, VecDeque};
 

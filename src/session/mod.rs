@@ -36,9 +36,9 @@ use crate::time::{Instant, WallTime};
 pub struct Owner(pub u64);
 
 impl Owner {
-    /// Marks an owner as the link to a learner, by setting the top byte. The owner value of a client connection may
-    /// have the same top byte, so bits 32 to 55 tell the two apart. These bits are zero for a link. For a client
-    /// connection, they hold its generation number, which is never zero.
+    /// The upper 32 bits of an owner that stands for a link to a learner. The top byte is 0xFF, and bits 32 to 55 are
+    /// zero. The owner of a local client's session may have the same top byte, but never matches this pattern. Its bits
+    /// 32 to 55 hold the connection's generation number, which is never zero.
     const LEARNER: u64 = 0xFF << 56;
 
     /// A placeholder owner that makes a queued request fail with "session moved". When a session moves to another
@@ -87,9 +87,9 @@ struct Session {
     touched: bool,
     /// The session's deadline, rounded up to a bucket; see [`ExpiryQueue`].
     expires: u64,
-    /// The expiry bucket that currently holds the session. It can be earlier than `expires`, because extending the
-    /// deadline does not move the session at once. It is never later than `expires`. On a learner the value is
-    /// [`UNFILED`].
+    /// The expiry bucket that currently holds the session. It is never later than `expires`, but it can be earlier.
+    /// That is because a session stays in its old bucket for a while after its deadline is extended. On a learner the
+    /// value is [`UNFILED`], which means that the session is in no bucket.
     filed: u64,
 }
 
@@ -97,9 +97,9 @@ struct Session {
 /// one packet, even if the leader is an Apache server. Apache's packet size limit allows about 170,000 sessions.
 const TOUCHED_MAX: usize = 1 << 16;
 
-/// The value of `filed` for a session that is in no expiry bucket, such as any session on a learner. The value is 0 so
-/// that rescheduling never puts such a session into the expiry queue. Rescheduling moves a session only to a bucket
-/// that is earlier than `filed`, and no bucket is earlier than 0.
+/// The value of `filed` for a session that is in no expiry bucket, such as any session on a learner. Such a session
+/// must stay out of the expiry queue when its deadline changes. The value 0 ensures this: a new deadline can only move
+/// a session to an earlier bucket, and no bucket comes before 0.
 const UNFILED: u64 = 0;
 
 /// One session in the output of `dump`.
@@ -212,8 +212,9 @@ impl Sessions {
 
     /// Switches to the mode `duty`, and resets all state of the previous mode, such as the expiry queue and the owners.
     ///
-    /// Sessions that were marked as closing become live again, except for partly closed ones. Closing a session can
-    /// take several transactions. The session is partly closed once the first of them has been applied.
+    /// A session that was only marked as closing becomes live again. A partly closed session stays in the closing
+    /// state. A session is partly closed if its close takes several transactions and the first has already been
+    /// applied.
     fn rest(&mut self, duty: Duty) {
         self.duty = duty;
         self.queue.clear();
@@ -504,14 +505,16 @@ impl Sessions {
         std::iter::from_fn(|| self.expire_next(now)).collect()
     }
 
-    /// Like `expire`, but marks and returns only one session. Other sessions that have timed out stay live, so a touch
-    /// can still save them.
+    /// Like `expire`, but marks and returns only one session. Other sessions that have timed out stay live for now.
+    /// Such a session survives if its client becomes active again before a later call marks it.
     pub fn expire_next(&mut self, now: Instant) -> Option<SessionId> {
         while let Some((bucket, id)) = self.queue.pop_due(now) {
             let Some(session) = self.by_id.get_mut(&id) else { continue };
-            // Skip the entry if its session is no longer in this bucket. Also skip a session that is already being
-            // closed, unless it is marked with `ENDING_MS`. Such a session is in a bucket only if a restart or leader
-            // change interrupted its close, so it must expire now.
+            // Skip the entry if its session has moved to another bucket.
+            //
+            // Also skip a session that is already being closed, unless it is partly closed (its timeout is
+            // `ENDING_MS`). A partly closed session is in a bucket only if a restart or leader change interrupted its
+            // close. It must expire now, so that the close is completed.
             let ends_anyway = session.closing && session.timeout_ms != ENDING_MS;
             if ends_anyway || session.filed != bucket {
                 continue;

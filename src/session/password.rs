@@ -5,10 +5,12 @@
 //! of every ephemeral. So any client can compute the password of another client's session, and take over or close that
 //! session.
 //!
-//! To prevent this, the members of an ensemble share a random key ([`SessionKey`]), provided that all of them support
-//! keys. While a key is active, a new session's password is derived from the key and the session id. Keys are numbered,
-//! and the session id contains the key's number (its *generation*). Sessions created without a key use Apache's
-//! password, so sessions from before an upgrade stay valid.
+//! To prevent this, the members of an ensemble share a random key ([`SessionKey`]). They use it only if every member
+//! supports such a key. A new session's password is then derived from the key and the session id.
+//!
+//! Each key has a number, called its *generation*. A session id contains the generation of the key that was in use when
+//! the session was created. Sessions created without a key use Apache's password, so sessions from before an upgrade
+//! stay valid.
 //!
 //! If a server without key support joins, the leader *withdraws* the key: new sessions get Apache's password again. A
 //! session that was created with the key then has two valid passwords, the key-derived one and Apache's. Its client
@@ -71,10 +73,11 @@ impl Passwords {
 
     /// Whether `given` is a valid password for the session.
     ///
-    /// Usually only one password is valid, but a session can have two. A session that is created while the session key
-    /// is in use gets a password derived from that key. The leader stops using the key when a server without support
-    /// for keys joins. From then on, the client receives Apache's password when it reconnects. The client may therefore
-    /// hold either password, so both are accepted.
+    /// A session can have two valid passwords. Suppose that its client received a password derived from the session
+    /// key. Later, a server that does not support keys joins, so the leader stops using the key. The client receives
+    /// Apache's password the next time it reconnects.
+    ///
+    /// The server cannot tell which of the two passwords the client holds, so it accepts both.
     pub fn accept(self, session: SessionId, given: &[u8]) -> bool {
         match self.0 {
             Some(key) if is_protected_by(&key, session) => is_equal(&keyed_password(&key, session), given),
@@ -96,11 +99,12 @@ fn keyed_password(key: &SessionKey, session: SessionId) -> Password {
     *hash.first_chunk().expect("SHA-256 has more bytes than a password")
 }
 
-/// Marks a session id that contains the generation number of the session key. In such an id, the two bits below the
-/// server id are `01`.
+/// The bit pattern that shows that a session id contains the generation number of a session key. In such an id, the two
+/// bits below the server id are `01`.
 ///
-/// Other ids use these two bits for a timestamp, so they could look marked by accident. Apache's ids do so only after
-/// nine years of uptime. The ids from earlier releases of this server do so only in the year 2048.
+/// An id without a generation number has part of a timestamp in these two bits. The bits could therefore be `01` by
+/// accident, but this is unlikely. An Apache server would need nine years of uptime to create such an id. Earlier
+/// releases of this server would create one only in the year 2048.
 const MARK: u64 = 0b01 << 54;
 const MARK_MASK: u64 = 0b11 << 54;
 /// Position of the six generation bits.

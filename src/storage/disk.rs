@@ -165,12 +165,16 @@ pub trait Disk: Send {
     /// Like `submit`, for a directory operation. Both count toward the same limit.
     fn submit_names(&mut self, operation: NameOperation, token: u64) -> Result<(), DiskError>;
     /// Collects completed operations into `done`. If `block` is true, the call first waits until an operation
-    /// completes, or until another thread wakes the calling thread to give it new work. If the disk does not support
-    /// these wake-ups and no operation is in flight, the call returns at once.
+    /// completes. Another thread can end this wait early, to give the calling thread new work.
+    ///
+    /// Not every disk supports such wake-ups. A disk without them returns at once if no operation is in flight, because
+    /// nothing could end the wait.
     fn wait(&mut self, block: bool, done: &mut Vec<Completion>) -> Result<(), DiskError>;
     /// Sleeps for at most `limit`, so that background work does not monopolize the device or the CPU. The sleep ends
-    /// early if an operation completes or another thread wakes this one. The next [`Disk::wait`] still sees that event.
-    /// A disk without a clock does not sleep.
+    /// early if an operation completes or another thread wakes this one.
+    ///
+    /// The sleep does not consume the completion or the wake-up, so the next [`Disk::wait`] still sees it. The default
+    /// implementation, for disks without a clock, returns at once.
     fn pause(&mut self, limit: Duration) {
         let _ = limit;
     }

@@ -58,8 +58,8 @@ pub enum OperationError {
     /// The znode has children.
     #[error("{0} has children")]
     NotEmpty(String),
-    /// The parent is an ephemeral znode, left by a server that used this directory. A child would be lost when the
-    /// session that owns the parent ends.
+    /// The parent is an ephemeral znode, so a child would be lost when the parent's session ends. Such a parent can
+    /// exist if a server used this directory earlier.
     #[error("an ephemeral znode cannot have children")]
     EphemeralParent,
     /// The caller passed a negative version for a new znode. That is not allowed, because clients use -1 to mean "any
@@ -280,7 +280,8 @@ impl DurableTree {
     /// Starts a snapshot unless one is already in progress, and waits until the snapshot is finished.
     ///
     /// # Errors
-    /// [`OperationError::Failed`]. A full disk is not an error: the snapshot is skipped, and no data is lost.
+    /// [`OperationError::Failed`] if the storage fails. A full disk does not count as a failure: the snapshot is
+    /// skipped, and no data is lost.
     pub fn snapshot(&mut self) -> Result<(), OperationError> {
         self.begin_snapshot();
         self.drive(|storage| !storage.core.is_snapshotting())

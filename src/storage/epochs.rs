@@ -1,10 +1,11 @@
 //! The persistent epochs of an ensemble member, as in Apache's `QuorumPeer`. `accepted` is the highest epoch promised
 //! to a leader, and `current` is the epoch of the local history.
 //!
-//! Saving an epoch must be fast, because every election waits for the save. A save therefore avoids updating file
-//! system metadata. The epochs are stored in two copies, each a one-block file that is created once and then
-//! overwritten in place. All data of a copy fits in one sector. A save is reported as complete when both files are
-//! durable.
+//! Saving an epoch must be fast, because every election waits for it. So a save overwrites existing files in place,
+//! which needs no update of file system metadata.
+//!
+//! There are two files of one block each, and each holds a full copy of the epochs. A copy fits in one sector. A save
+//! is reported as complete when both files are durable.
 //!
 //! A crash during a save may leave one copy with the old value and one with the new value. Either value is safe,
 //! because the save was not reported as complete. The server uses the greater value, because epochs normally only grow.
@@ -12,10 +13,10 @@
 //! A corrupted or missing copy is repaired from the other. Reading fails if epoch files exist but none of them is
 //! valid.
 //!
-//! The current epoch decreases when recovery finds that records are lost ([`Epochs::after_loss`]). If the server
-//! crashes after saving only one copy, the old, greater epoch comes back. This does no harm, because recovery repairs
-//! the log only after it has saved both copies. The next recovery therefore finds the same loss, and lowers the epoch
-//! again.
+//! Recovery lowers the current epoch when it finds that records are lost ([`Epochs::after_loss`]). If the server
+//! crashes after saving only one copy, the next start reads the old, greater epoch. This is safe, because recovery
+//! repairs the log only after it has saved both copies. The next start therefore finds the same loss in the log, and
+//! lowers the epoch again.
 //!
 //! ```text
 //! epochs.1, epochs.2: offset size
@@ -118,12 +119,14 @@ impl Epochs {
         }
     }
 
-    /// Returns the epochs of a member that may have lost the records after `last`, its last remaining zxid.
+    /// Returns the epochs to use after a member may have lost the end of its log. `last` is the zxid of the last record
+    /// that the member still has.
     ///
-    /// The member is marked as in doubt, and `current` is lowered to the epoch of `last`. A higher `current` would
-    /// claim that the member still has all records of the earlier epochs. The member would then win an election against
-    /// a server with a longer log (seed 166211 of the simulator). `accepted` does not change, because the member must
-    /// still keep its promise to reject leaders of older epochs.
+    /// The member is marked as in doubt, and its `current` epoch is lowered to the epoch of `last`. A higher `current`
+    /// would claim that the member still has all records of the earlier epochs. Elections compare `current` before the
+    /// zxid, so the member could then win against a server with a longer log (simulator seed 166211).
+    ///
+    /// The `accepted` epoch does not change. The member must still keep its promise to reject leaders of older epochs.
     pub fn after_loss(self, last: Zxid) -> Self {
         Self { current: self.current.min(last.epoch()), in_doubt: true, ..self }
     }
@@ -142,9 +145,10 @@ pub(super) struct Found {
     /// Whether the epoch files must be written. This is the case if one of them is corrupted, or if an epoch was
     /// derived from the last zxid or from Apache's text files.
     ///
-    /// The files must be written before anything is appended to the log. Suppose that a new member without epoch files
-    /// logs a leader's transactions of epoch 5, and then crashes. Its next start would derive the epochs from the last
-    /// zxid. The member would then wrongly appear to have taken part in epoch 5.
+    /// The files must be written before anything is appended to the log. Otherwise a new member without epoch files
+    /// could log some transactions of epoch 5 while synchronizing, and then crash. On its next start, it would derive
+    /// its epochs from the last zxid in its log. It would then wrongly claim to have finished synchronizing with the
+    /// leader of epoch 5.
     pub(super) is_unsaved: bool,
 }
 
@@ -160,8 +164,8 @@ pub fn is_epoch_file(name: &str) -> bool {
 
 /// Reads the epochs and checks them against `last`, the last zxid of the local history (`QuorumPeer.loadDataBase`).
 ///
-/// Unlike Apache, this server starts even if the epoch of `last` is above `current`, as long as it is not above
-/// `accepted`.
+/// The epoch of `last` may be higher than the saved `current` epoch. Apache refuses to start in that state. This server
+/// starts, as long as the epoch of `last` does not exceed the saved `accepted` epoch.
 ///
 /// A crash can cause this state, because a learner saves the leader's history before it saves the new `current` epoch.
 /// Keeping the older `current` is safe, because the server then loses every election against servers with the newer

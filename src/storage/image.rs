@@ -1,4 +1,5 @@
-//! Snapshot records: the sessions, access control lists and znodes of one version. All numbers are big endian.
+//! Defines the records of a snapshot. They hold the sessions, access control lists and znodes of one tree version. All
+//! numbers are big endian.
 //!
 //! ```text
 //! session:  u8 1 | i64 id | i32 timeout, ms
@@ -30,8 +31,8 @@ const NULL_LEN: u32 = u32::MAX;
 
 /// Serializes one version of the tree and its sessions.
 ///
-/// Creating an `ImageSource` takes constant time, because the slow work is deferred. The snapshot needs a list of the
-/// tree's ACLs, and there can be many. The thread that writes the snapshot builds that list on first use.
+/// Creating an `ImageSource` takes constant time. A snapshot needs a list of all ACLs in the tree, which can be slow to
+/// build. So the constructor does not build that list. The thread that writes the snapshot builds it on first use.
 pub struct ImageSource {
     records: LazyCell<Records, Box<dyn FnOnce() -> Records + Send>>,
     is_foreign: bool,
@@ -183,7 +184,8 @@ pub enum ImageRecord<'a> {
         path: &'a str,
         /// The znode's data. `None` is null data, which differs from empty data.
         data: Option<&'a [u8]>,
-        /// The number of the znode's ACL within the snapshot, or 2^32 - 1 for the open ACL (`world:anyone`).
+        /// Identifies the znode's ACL. This is the `number` of a `List` record in the same snapshot. The special value
+        /// 2^32 - 1 means the open ACL (`world:anyone`).
         list: u32,
         /// Its persistent metadata.
         stat: StatPersisted,

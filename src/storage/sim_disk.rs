@@ -8,9 +8,9 @@
 //!
 //! Tests can also fail the n-th write or sync, fill the device and flip bits.
 //!
-//! Clones share the device: a second handle reads what the first wrote, as a tool or a restarted process would. Each
-//! handle receives only its own completions. When a handle is dropped, its operations in flight may or may not take
-//! effect, as with a killed process.
+//! A clone of a `SimDisk` is another handle to the same device. It reads what other handles wrote, as a tool or a
+//! restarted process would. Each handle receives only the completions of its own operations. Dropping a handle is like
+//! killing a process: its unfinished operations may or may not take effect.
 
 mod sparse;
 
@@ -173,8 +173,8 @@ impl Inode {
     /// Returns the file's contents after a simulated power failure.
     fn after_cut(&self, random: &mut u64) -> Sparse {
         let mut bytes = self.synced.clone();
-        // Each unsynced sector survives with probability `odds` / 4. If `odds` is 0, no sector survives, and if it is
-        // 4, all do. These two values are in the list because both outcomes would otherwise be rare.
+        // Each unsynced sector survives with probability `odds` / 4. The list includes 0 (no sector survives) and 4
+        // (all survive), because these outcomes would rarely occur by chance.
         let odds = [0, 1, 2, 4][(draw(random) % 4) as usize];
         if self.bytes.len() != bytes.len() && draw(random).is_multiple_of(2) {
             bytes.resize(self.bytes.len());
@@ -437,8 +437,8 @@ impl Device {
         self.name_changes_synced + self.name_changes.len() as u64
     }
 
-    /// Makes the first `through` directory changes durable. The count starts at the first change ever made on this
-    /// disk, so it includes changes that are already durable.
+    /// Makes all directory changes up to number `through` durable. Changes are numbered from 1 over the whole life of
+    /// the disk, so some of them may be durable already.
     fn sync_names(&mut self, through: u64) -> Result<(), DiskError> {
         self.begin("sync-directory", "", 0)?;
         self.syncs += 1;

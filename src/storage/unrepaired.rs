@@ -9,8 +9,9 @@ use crate::ids::Zxid;
 
 /// A log that was read but not yet repaired. [`super::LogCore::open`] performs the repairs.
 ///
-/// Other modules can get this value only from [`super::recovery::recover`]. That ensures that the value also lists the
-/// repairs for the snapshots and the epoch files. Reading only the log would miss those repairs.
+/// Other modules can get this value only from [`super::recovery::recover`], so that no repair is missed. That function
+/// checks the snapshots and the epoch files as well as the log. A value built from the log alone would lack the repairs
+/// for those files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnrepairedLog {
     /// A description of the valid part of the log.
@@ -27,16 +28,16 @@ pub(super) enum EpochRepair {
     /// The epoch files are missing, corrupted or out of date, so they must be rewritten with these epochs. If the disk
     /// is full, the rewrite may be skipped, because the next startup would derive the same epochs again.
     Rewrite(Epochs),
-    /// The member has lost records. These epochs must be saved before the log is repaired, because the repair removes
-    /// the evidence of the loss.
+    /// The member has lost records, and these epochs mark it as in doubt. They must be saved before the log is
+    /// repaired. After the repair, the log no longer shows that records were lost.
     RecordLoss(Epochs),
 }
 
 /// The snapshot files that must be renamed or removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SnapshotRepairs {
-    /// The zxid of a leader's snapshot whose installation is unfinished. The log already starts from this snapshot, but
-    /// the snapshot file still has its temporary name and must be renamed.
+    /// The zxid of a snapshot that came from the leader and is only partly installed. The log already starts from this
+    /// snapshot, but the snapshot file still has its temporary name and must be renamed.
     pub(super) installed: Option<Zxid>,
     /// Corrupted snapshots that recovery did not need.
     pub(super) damaged: Vec<Zxid>,

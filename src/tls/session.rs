@@ -1,8 +1,8 @@
 //! The TLS state of one connection: decrypts incoming records and encrypts (seals) outgoing plaintext.
 //!
 //! Incoming data uses a bounded amount of memory. rustls buffers at most one incomplete record or handshake message (up
-//! to 64 KiB). All complete input goes to the caller at once. Outgoing data has no such limit, so the caller must
-//! encrypt only as much as it can send soon.
+//! to 64 KiB). A complete record is decrypted and passed to the caller at once. Memory for outgoing data is not
+//! bounded, so the caller must encrypt only as much as it can send soon.
 //!
 //! **How long a key lasts.** One AES-GCM key can safely encrypt at most 2^34 blocks of 16 bytes
 //! (<https://eprint.iacr.org/2024/051>). TLS 1.3 replaces its keys automatically. TLS 1.2 cannot, so a TLS 1.2
@@ -37,8 +37,7 @@ const BLOCK: u64 = 16;
 #[derive(Debug)]
 pub struct Session {
     tls: Connection,
-    /// How many more AES blocks the session may encrypt before its key reaches the data limit (see
-    /// [`Session::is_worn`]).
+    /// How many more AES blocks the session may safely encrypt with its key (see [`Session::is_worn`]).
     blocks_left: u64,
 }
 

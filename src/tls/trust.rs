@@ -72,15 +72,15 @@ impl Trust {
         &self.roots
     }
 
-    /// Verifies a certificate that webpki cannot verify. There are two such kinds: certificates that are themselves in
-    /// the trust store, and certificates older than X.509 version 3. The second kind needs a direct signature from a CA
-    /// in the store.
+    /// Verifies two kinds of certificate that webpki cannot verify. The first kind is a certificate that is itself in
+    /// the trust store. The second is a certificate in an older format than X.509 version 3. That older certificate
+    /// must be signed directly by a CA in the trust store.
     ///
     /// Returns true if the certificate is accepted. Returns false if it is of neither kind. The caller must then verify
     /// it with webpki.
     ///
     /// # Errors
-    /// If the certificate is of one of these two kinds, but is not trusted or not valid at `now`.
+    /// Fails if a certificate of either kind is untrusted, or is not valid at `now`.
     pub(super) fn vouches_directly(&self, end_entity: &CertificateDer<'_>, now: UnixTime) -> Result<bool, Error> {
         let parts = parse(end_entity)?;
         let is_known = self.certificates.contains(end_entity);

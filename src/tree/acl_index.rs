@@ -13,8 +13,10 @@ const IP: &str = "ip";
 #[derive(PartialEq, Eq, Debug)]
 pub(super) struct AclIndex {
     /// The permissions of each identity (a scheme and an id) in the ACL, sorted by identity. Identities of the `ip`
-    /// scheme are left out. The `u32` is the byte offset of an ACL entry that names the identity. If several entries
-    /// name the same identity, their permissions are combined.
+    /// scheme are left out.
+    ///
+    /// The `u32` is the byte offset of an ACL entry that names the identity. The `Perms` combine the permissions of all
+    /// entries for that identity.
     named: Box<[(u32, Perms)]>,
     ranges: Box<[(IpRange, Perms)]>,
 }

@@ -49,9 +49,9 @@ impl Tree {
         }
     }
 
-    /// Deletes one ephemeral of a session whose closing is split into several transactions. These transactions carry no
-    /// session id, but the resulting `Change` needs that id. So this function reads the id from the znode's
-    /// `ephemeralOwner`.
+    /// Deletes one ephemeral znode of a closing session. This function is used when the close is split into several
+    /// transactions. The resulting `Change` needs the session id, but these transactions do not carry it. So the
+    /// function reads the id from the znode's `ephemeralOwner`.
     pub(super) fn delete_in_step(
         &mut self,
         path: &str,

@@ -44,9 +44,9 @@ pub enum OwnerKind {
 }
 
 impl OwnerKind {
-    /// Determines a znode's type from its `ephemeralOwner` (`EphemeralType.get`). TTL is the only extended type that is
-    /// defined. If `owner` encodes any other extended type, this function treats it as a session id, whereas Apache
-    /// throws an exception.
+    /// Determines a znode's type from its `ephemeralOwner`, like Apache's `EphemeralType.get`. An owner that starts
+    /// with `0xff` can encode an extended type, but TTL is the only such type so far. If `owner` encodes an unknown
+    /// extended type, Apache throws an exception. This function instead treats `owner` as a session id.
     pub const fn of(owner: i64, options: OwnerOptions) -> Self {
         if owner == 0 {
             Self::Persistent

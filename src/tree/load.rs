@@ -1,9 +1,11 @@
 //! Builds a tree from the znodes of a snapshot, which may arrive in any order and on several threads.
 //!
-//! Most of the work per znode is decoding it, computing its CRC and hashing its path. Each thread does this work and
-//! collects the results in its own [`Part`]. [`Loader::finish_load`] then sorts the znodes and bulk-builds the maps
-//! ([`super::map::Leaves`]): the map of all znodes, and a child map for each parent. The map of all znodes and the
-//! child maps are independent until the end, so two threads can build them in parallel.
+//! The threads first decode their znodes, compute the CRCs and hash the paths, which is most of the work. Each thread
+//! collects its results in its own [`Part`].
+//!
+//! [`Loader::finish_load`] then sorts the znodes and builds the maps in bulk ([`super::map::Leaves`]). There is one map
+//! of all znodes, and one child map for each parent. These two kinds of map are independent until the end, so two
+//! threads can build them in parallel.
 
 use std::collections::BTreeMap;
 
@@ -163,8 +165,8 @@ impl Part {
 /// Runs two closures, sequentially or in parallel, and returns when both have finished.
 pub type Both<'a> = &'a dyn Fn(&mut (dyn FnMut() + Send), &mut (dyn FnMut() + Send));
 
-/// The children of one parent, in three fields. The first is the path of any one child, from which the parent's path is
-/// derived. The second is the map of child names. The third holds the number of children and their total size.
+/// The children of one parent znode. The first field is the path of one of the children, which is used to find the
+/// parent's path. The second is the map of child names. The third holds the number of children and their total size.
 type Family = (SharedStr, Map<ChildName>, Usage);
 
 /// Builds a tree from the parts of a snapshot.

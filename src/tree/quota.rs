@@ -100,8 +100,8 @@ fn first_pairs(data: &[u8]) -> &[u8] {
     &data[..end]
 }
 
-/// Writes Apache's text format. The parsers of ZooKeeper 3.4 need this field order, and they need the extra `=` after
-/// the `bytes` value when more fields follow.
+/// Writes Apache's text format, such as `count=1,bytes=2=;byteHardLimit=3`. The extra `=` after the `bytes` value
+/// appears only if more fields follow. ZooKeeper 3.4 needs both that `=` and this field order to parse the text.
 impl fmt::Display for StatsTrack<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "count={},bytes={}", self.count.unwrap_or(-1), self.bytes.unwrap_or(-1))?;

@@ -1,17 +1,19 @@
 //! Tracks how many descendants each znode has and how much data they hold, so that no request has to count a large
 //! subtree.
 //!
-//! `getAllChildrenNumber` needs only the descendant count. A transaction that creates a quota needs both the count and
-//! the data size. Every server must have both numbers at once when it applies that transaction, even during log replay.
+//! Two operations use these numbers. `getAllChildrenNumber` needs the descendant count, and the creation of a quota
+//! needs both the count and the data size. A server cannot pause to count while it applies the transaction that creates
+//! the quota. So every server keeps both numbers up to date at all times, even during log replay.
 //!
 //! A znode's *total* is a pair: the number of its descendants, and the size of their data. The writer keeps all totals
-//! in one array. If they were stored in the znodes, each change would have to copy all ancestors for the next version.
+//! in one array, outside the znodes. Published znodes are immutable, so updating totals inside them would mean copying
+//! every ancestor of a changed znode.
 //!
 //! In the array, each total links to the total of the parent znode. When a znode changes, the writer follows these
 //! links to update its ancestors, at a few instructions per ancestor.
 //!
-//! Readers cannot access the array. So each version gives its readers a copy of the descendant counts, but only for
-//! [`LARGE`] subtrees.
+//! Only the writer can access the array, but readers need the descendant counts too. Each version therefore stores a
+//! copy of the counts of [`LARGE`] subtrees. Readers count a smaller subtree by visiting its znodes.
 //!
 //! A znode has a total only while it has children. The root has none, because the view already knows the znode count
 //! and the data size of the whole tree.
@@ -20,9 +22,9 @@ use super::map::{Heap, Map};
 use super::view::View;
 use super::znode::{Descendants, SubtreeId, Znode, split_path};
 
-/// A subtree is *large* if the [`weight`] values of its descendants add up to at least this number. Each version stores
-/// the descendant count of every large subtree. Readers count smaller subtrees by visiting them, which takes up to 2
-/// ms.
+/// A subtree is *large* if the [`weight`] values of its descendants add up to at least this number. For each large
+/// subtree, a version stores the number of descendants. For a smaller subtree, a reader counts the descendants by
+/// visiting them, which takes up to 2 ms.
 pub(crate) const LARGE: u32 = 4096;
 
 /// The relative cost of visiting a znode. A visit hashes the path, so a long path counts like several znodes.
@@ -99,8 +101,8 @@ impl Subtrees {
         })
     }
 
-    /// Links a znode's total to its parent's total, so that later changes can follow the link and update the ancestors.
-    /// `path` names the znode, and `subtree` identifies the znode's total.
+    /// Links a znode's total (the count and data size of its descendants) to its parent's total. Later changes follow
+    /// this link to update the ancestors. `path` is the znode's path, and `subtree` is the id of its total.
     pub(super) fn link(&mut self, view: &View, subtree: SubtreeId, path: &str) {
         if let Some(total) = self.totals.get_mut(subtree.index()) {
             total.above = subtree_around(view, path);
@@ -119,7 +121,7 @@ impl Subtrees {
     }
 
     /// Subtracts the usage of a removed leaf znode from the totals of all its ancestors. `parent` is the id of the
-    /// total for the parent's subtree. If the removed znode was the parent's last child, this function frees that id.
+    /// parent's total. If the parent has no children left, this function frees that id for reuse.
     pub(super) fn remove(&mut self, parent: SubtreeId, znode: Usage) {
         let mut lowest_large = None;
         self.update(parent, |subtree, total| {
@@ -154,9 +156,9 @@ impl Subtrees {
             let count = usage.znodes;
             match large.get_mut(heap, &subtree) {
                 _ if !usage.is_large() => _ = large.remove(heap, &subtree),
-                // Stop here: `large` already has the correct count for this subtree. Either an earlier call has updated
-                // the subtree and its ancestors, or the changes within the subtree cancel out and do not affect the
-                // ancestors.
+                // `large` already has the correct count for this subtree, so skip its ancestors too. There are two
+                // possible cases. In the first, an earlier call has updated both the subtree and its ancestors. In the
+                // second, the changes within the subtree have canceled out, so they do not affect the ancestors.
                 Some(known) if known.count == count => return,
                 Some(known) => known.count = count,
                 None => _ = large.insert(heap, Descendants { subtree, count }),
@@ -190,9 +192,8 @@ impl Subtrees {
         for znode in gone {
             self.shift(head, znode.path(), usage(znode).negated());
         }
-        // Restore the parent links first, because the next loop follows them to add each znode's usage to its
-        // ancestors. A link may be wrong, because a version newer than `was` may have reused its slot in `totals` for
-        // another znode.
+        // First restore the link from each total to its parent's total, because the next loop follows these links. A
+        // link may be wrong by now, because a version newer than `was` may have reused the total for another znode.
         for znode in &back {
             self.link(was, znode.children.subtree(), znode.path());
         }

@@ -22,11 +22,12 @@ impl View {
     /// Checks whether replacing this state with `other` would lose data, and describes the loss. Returns `None` if
     /// `other` could have developed from this state through later transactions.
     ///
-    /// If `other` is a later state, each znode of `self` is unchanged, modified or deleted there. A znode is identified
-    /// by its path, czxid and ctime.
+    /// The check looks up each znode of `self` in `other`. Two znodes count as the same if they have the same path,
+    /// czxid and ctime. If `other` is really a later state, it either still has the znode or shows that the znode was
+    /// deleted.
     ///
-    /// A deletion updates the parent's pzxid. So if `other` lacks a znode but has its parent, the parent's pzxid must
-    /// be higher than the zxid of `self`.
+    /// A znode may be missing from `other` although its parent is there. That is no loss if the znode was deleted
+    /// later. A deletion updates the parent's pzxid, so that pzxid must then be higher than the zxid of `self`.
     ///
     /// This function also reports a loss if `other` contains none of the znodes of `self`. In that case, nothing proves
     /// that the two states share a history. The comparison ignores ephemerals, because they end with their sessions.

@@ -256,9 +256,10 @@ impl Deref for Version {
 
 /// A resumable walk over all znodes of a version. Snapshots use it to make progress between log batches.
 ///
-/// Each znode is visited once, in no particular order, so a parent may come after its child. If the walk is the only
-/// holder of the version, it releases the znodes that it has passed, so that their memory can be freed early. Released
-/// znodes must not be read again, so a walk offers no other access to its version.
+/// The walk visits each znode once, in no particular order, so a parent may come after its child.
+///
+/// If nothing else uses the version, the walk releases the znodes that it has visited. Their memory can then be freed
+/// early. Released znodes must not be read again, so `Walk` gives the caller no other way to read the version.
 pub struct Walk {
     version: Version,
     /// The position to resume from. `None` before the first visit.

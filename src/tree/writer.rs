@@ -30,9 +30,9 @@ use crate::wire::stat::Stat;
 use crate::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
 use crate::wire::watch_event::EventType;
 
-/// Limits the time that the tree spends on freeing memory at the end of a batch. Edits replace map nodes, but older
-/// versions may still need the replaced nodes. So the tree examines those nodes after each batch, and frees the unused
-/// ones.
+/// Limits the time that the tree spends on freeing memory at the end of a batch. When an edit replaces a map node, the
+/// old node cannot be freed at once. Older versions may still need it. So after each batch, the tree examines the
+/// replaced nodes and frees those that no version needs.
 ///
 /// After a batch that replaced `n` nodes, the tree examines at most `RECLAIM_MIN + 2 * n` nodes. Examining
 /// `RECLAIM_MIN` nodes takes about 0.1 ms.
@@ -86,8 +86,9 @@ pub struct AppliedSub {
     pub op: OpCode,
     /// OK, or the reason why the operation failed. See `err` in [`Applied`].
     pub err: ErrorCode,
-    /// The znode's resulting stat, as in [`Applied`]. Here it is also set for a plain `create`, because a multi may log
-    /// the client's `create2` as `create`. The reply to `create2` needs the stat.
+    /// The znode's stat after the operation. Unlike the stat in [`Applied`], this one is also set for a plain `create`.
+    /// The reason is that a client's `create2` may be logged as `create` inside a multi. The reply to that `create2`
+    /// still needs the stat.
     pub stat: Option<Stat>,
 }
 
@@ -141,9 +142,10 @@ pub struct Tree {
 type Outcome = Result<Option<Stat>, ErrorCode>;
 
 /// Whether this transaction is one step in closing a session. A session is closed in steps if it has too many
-/// ephemerals for a single transaction. Each step deletes one ephemeral, and is recognized by the operation `delete`
-/// without a session id. Deleting an expired container also needs no session id, but uses the operation
-/// `deleteContainer`.
+/// ephemerals for a single transaction. Each step deletes one ephemeral.
+///
+/// A step is a `delete` transaction without a session id. The deletion of an expired container has no session id
+/// either, but its operation is `deleteContainer`.
 fn is_ending_step(header: &TxnHeader) -> bool {
     header.session == SessionId::NONE && header.op == OpCode::DELETE
 }
@@ -172,7 +174,8 @@ impl Tree {
     /// digest and the zxid do not change.
     pub fn set_config(&mut self, text: &[u8], version: Zxid, time: WallTime, changes: &mut Vec<Change>) {
         if self.head.znode(CONFIG).is_none() {
-            // The tree was loaded from the snapshot of a server that did not have this znode, so create it.
+            // Create the missing configuration znode. It is missing if the tree came from a snapshot that did not
+            // contain it.
             let acl = self.acls.intern(&mut self.head.acls, &AclList::READ_ONLY);
             let stat = StatPersisted { aversion: -1, ..StatPersisted::default() };
             let znode =
@@ -367,8 +370,8 @@ impl Tree {
         let (parent_path, name) = split_path(&create.path).ok_or_else(|| no_such_child(&create.path))?;
         let head = &mut self.head;
         if head.znode(&create.path).is_some() {
-            // A znode from a fuzzy snapshot may refer to an ACL that the snapshot's ACL table lacks. Set the ACL from
-            // the transaction to repair that.
+            // The existing znode may come from a fuzzy snapshot, and its ACL may be missing from that snapshot's ACL
+            // table. To repair this, give the znode the ACL that this transaction carries.
             self.replace_acl(&create.path, &create.acl);
             return Err(ErrorCode::NODE_EXISTS);
         }
@@ -416,8 +419,9 @@ impl Tree {
     pub(super) fn delete(&mut self, path: &str, zxid: Zxid, changes: &mut Vec<Change>) -> Result<(), ErrorCode> {
         let (parent_path, name) = split_path(path).ok_or_else(|| no_such_child(path))?;
         let head = &mut self.head;
-        // Update the parent's pzxid even if the child is missing. A fuzzy snapshot may lack the child and still contain
-        // the parent as it was before the delete.
+        // Update the parent's pzxid even if the child is already missing. This can happen when the log is replayed on
+        // top of one of Apache's fuzzy snapshots. Such a snapshot may have saved the parent before this delete, and
+        // looked for the child only after it.
         let parent = head.nodes.get_mut(&mut self.heap, parent_path).ok_or(ErrorCode::NO_NODE)?;
         if zxid > parent.persisted().pzxid {
             head.digest = head.digest.wrapping_sub(parent.digest());
@@ -540,8 +544,9 @@ impl Tree {
     }
 
     /// Removes a znode that has no children. The caller must already have removed it from its parent's child map.
-    /// `subtree` identifies the entry that tracks the number and size of the parent's descendants. This function
-    /// subtracts the znode from that entry.
+    ///
+    /// The tree tracks the number and size of each parent's descendants, and this function subtracts the znode from
+    /// those totals. `subtree` is the id of the parent's totals.
     fn remove(&mut self, path: &SharedStr, subtree: SubtreeId) {
         let head = &mut self.head;
         let znode = head.nodes.get(head.seed, path).unwrap_or_else(|| panic!("cannot remove {path}: no such znode"));
@@ -586,8 +591,8 @@ impl Tree {
         }
     }
 
-    /// Adds the znode at `path` to its parent's children. The znode must have no data. Does nothing if the parent does
-    /// not exist.
+    /// Adds the znode at `path` to its parent's children. Use this only for a znode with empty data, because the
+    /// ancestors' totals count its data as 0 bytes. Does nothing if the parent does not exist.
     fn list_child(&mut self, path: SharedStr) {
         let Some((parent_path, _)) = split_path(&path) else { return };
         let Some(parent) = self.head.nodes.get_mut(&mut self.heap, parent_path) else { return };
@@ -597,9 +602,11 @@ impl Tree {
         self.subtrees.publish(&mut self.head.large, &mut self.heap);
     }
 
-    /// Adds a new child to the totals of all its ancestors. A znode's *total* is the number and size of its
-    /// descendants, and `subtree` identifies the parent's total. `is_first` means that this is the parent's first
-    /// child. In that case the parent's total is new, and must be linked to the grandparent's total.
+    /// Updates the totals of all ancestors after a child was created. A znode's *total* holds the number and size of
+    /// its descendants.
+    ///
+    /// `subtree` identifies the parent's total. `is_first` is true if the parent had no children before. The parent's
+    /// total is then new, so this function first links it to the grandparent's total.
     fn count_child(&mut self, parent_path: &str, subtree: SubtreeId, is_first: bool, child: Usage) {
         if is_first {
             self.subtrees.link(&self.head, subtree, parent_path);

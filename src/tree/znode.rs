@@ -107,8 +107,8 @@ impl Znode {
             ctime: stat.ctime,
             mtime: stat.mtime,
             version: stat.version,
-            // The stored cversion counts only the creations of children, but clients see creations plus deletions. The
-            // deletions equal the creations minus the current children, so that sum is `2 * creations - children`.
+            // Clients expect the cversion to count both creations and deletions of children. The stored cversion counts
+            // only creations. Since `deletions = creations - children`, clients get `2 * creations - children`.
             cversion: stat.cversion.wrapping_mul(2).wrapping_sub(num_children),
             aversion: stat.aversion,
             ephemeral_owner: self.owner().unwrap_or(SessionId::NONE),
@@ -206,7 +206,8 @@ impl Znode {
         }
     }
 
-    /// Replaces the data, in place if the length is the same and no version shares the old data.
+    /// Replaces the data. New data of the same length overwrites the old bytes in place, unless another tree version
+    /// still uses them.
     pub(super) fn set_data(&mut self, data: Option<&[u8]>) {
         let in_place = match (self.data.as_mut().and_then(SharedBytes::get_mut), data) {
             (Some(present), Some(data)) if present.len() == data.len() => {
@@ -247,8 +248,8 @@ fn name_in(path: &str) -> &str {
     &path[slash + 1..]
 }
 
-/// The index of a znode's *total* (the number and size of its descendants) in the writer's
-/// [`Subtrees`](super::subtrees::Subtrees).
+/// An index into [`Subtrees`](super::subtrees::Subtrees). The entry at that index is a znode's *total*: the number of
+/// its descendants and the size of their data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct SubtreeId(u32);
 
@@ -283,8 +284,8 @@ impl Children {
         Self(Some(Box::new((names, subtree))))
     }
 
-    /// Returns the id of the parent's entry in `subtrees`. That entry holds the number of the parent's descendants and
-    /// their total data size.
+    /// Returns the id of the entry in `subtrees` for the znode that has these children. The entry holds the number of
+    /// that znode's descendants and their total data size.
     pub(super) fn subtree(&self) -> SubtreeId {
         self.present().map_or(SubtreeId::NONE, |(_, subtree)| *subtree)
     }
@@ -331,9 +332,9 @@ impl Deref for Children {
 }
 
 impl Clone for Znode {
-    /// Only the map that stores this znode may call `clone`. The set of children is not copied, so the clone and the
-    /// original share it. This is safe in the map, because there the clone replaces the original in the current
-    /// version.
+    /// The clone shares its set of children with the original, instead of getting a copy. So only the map that stores
+    /// this znode may call `clone`. The sharing is safe there, because the map replaces the original with the clone in
+    /// the current version.
     fn clone(&self) -> Self {
         Self { path: self.path.clone(), data: self.data.clone(), children: self.children.share(), ..*self }
     }

@@ -43,11 +43,11 @@ pub struct Burst {
     touched: Vec<Touched>,
     /// Maps the slot of each touched path to the path's index in `touched`.
     by_slot: HashMap<PathSlot, usize, FixedState>,
-    /// Lists the watched paths that the events concern, in event order. Each event appends one entry per path: that
-    /// path's index in `touched`.
+    /// Indexes into `touched`, in event order. Each event appends one index for every watched path that it affects.
     log: Vec<usize>,
-    /// Remembers which events a watcher has already received through [`take`](Self::take), so that it does not receive
-    /// them twice. Each entry stores `events` and `log.len()` as they were at the watcher's last `take` call.
+    /// Prevents duplicate events for watchers that fetched their events early with [`take`](Self::take), before the
+    /// burst fired. Each entry records the state at the watcher's last `take` call. It holds the value of the `events`
+    /// field and the length of `log` at that time.
     early: HashMap<Watcher, (Events, usize), FixedState>,
     /// Scratch space in which the events of each watcher are collected while the burst fires. At other times, all
     /// entries are zero.
@@ -67,8 +67,8 @@ struct Touched {
     above: Option<usize>,
 }
 
-/// The events that a watcher receives, as one set per watch mode. One value covers the events of one path, or of
-/// several paths that have the same watchers.
+/// For each watch mode, the set of events that a watch of that mode receives. A `ByMode` holds the events of one path.
+/// It can also combine the events of several paths that have the same watchers.
 #[derive(Clone, Copy, Default)]
 struct ByMode([Events; MODE_BITS as usize]);
 
@@ -104,7 +104,8 @@ pub struct Fired {
     /// The watchers to notify, each with a non-empty set of events. The set omits events that the watcher received
     /// early, through `Burst::take`.
     pub watchers: Vec<(Watcher, Events)>,
-    /// The number of watchers of each event. The counters are bit-sliced, so that one addition updates many events: bit
+    /// For each event, the number of its watchers. These counts are stored transposed (bit-sliced), so that one
+    /// addition can update many of them. For example, `digits[0]` holds the lowest bit of every count. In general, bit
     /// `e` of `digits[n]` is bit `n` of the count for event `e`.
     digits: [Events; u32::BITS as usize],
     /// The number of watches that were visited.
@@ -144,9 +145,9 @@ impl Fired {
         all_modes
     }
 
-    /// Records that the watchers in `words` must receive `events`. Each word encodes one watcher and its modes. `heard`
-    /// is indexed by watcher, and collects each watcher's events. When a watcher gets its first event, it is also added
-    /// to `self.watchers`.
+    /// Records that the watchers in `words` must receive `events`. Each word encodes one watcher and its watch modes.
+    /// The function adds `events` to each watcher's entry in `heard`, which is indexed by watcher. If that entry was
+    /// empty, it also adds the watcher to `self.watchers`.
     fn give(&mut self, events: Events, words: impl Iterator<Item = u32>, heard: &mut [Events]) {
         if events == 0 {
             return;
@@ -211,9 +212,9 @@ impl Burst {
 
     /// Adds `event` to each watched ancestor of `path`.
     ///
-    /// Looking up ancestors in `table` is slow, so each one that is found gets a link to the next (`Touched::above`).
-    /// The search goes from `path` towards the root. Once it finds an ancestor that an earlier event has visited, it
-    /// follows the existing links instead.
+    /// Looking up ancestors in `table` is slow, so the burst remembers the results. Each watched ancestor gets a link
+    /// to the next watched ancestor above it (`Touched::above`). The search goes from `path` towards the root. Once the
+    /// search reaches an ancestor that an earlier event has visited, it follows these links instead of using `table`.
     fn add_to_ancestors(&mut self, table: &WatchTable, path: &str, event: Events) {
         let (mut previous, mut known) = (None::<usize>, None);
         for slot in table.paths.above(path) {
@@ -236,8 +237,8 @@ impl Burst {
         }
     }
 
-    /// Marks the path in `slot` as affected by the current event, by adding an entry to `self.log`. Returns the index
-    /// of that path in `touched`.
+    /// Records that the current event affects the watched path in `slot`. Adds the path to `self.touched` if it is not
+    /// there yet, and returns its index in that list. Also appends the index to `self.log`.
     fn touch(&mut self, slot: PathSlot) -> usize {
         let at = *self.by_slot.entry(slot).or_insert_with(|| {
             self.touched.push(Touched { slot, data: 0, child: 0, below: 0, above: None });
@@ -281,8 +282,9 @@ impl Burst {
                 |next: &&Touched| next.spent() == first.spent() && table.paths.watchers(next.slot) == watchers;
             let run;
             (run, rest) = rest.split_at(1 + rest[1..].iter().take_while(is_alike).count());
-            // All paths in `run` have the same watchers, so `collect` visits only the first path's watcher list. Count
-            // the work of comparing the other lists: a comparison costs about an eighth of a visit.
+            // `collect` visits only the first path's watcher list, because all paths in `run` have the same watchers.
+            // Finding that out required comparing the other lists, so add that work to `steps`. Comparing a list costs
+            // about an eighth as much as visiting it.
             fired.steps += (run.len() - 1) * watchers.words().len() / 8;
             let by_mode = run.iter().fold(ByMode::default(), ByMode::with);
             if fired.collect(watchers, &by_mode, &mut self.heard) & first.spent() != 0 {

@@ -118,7 +118,8 @@ pub enum Tables {
     DataThenChild,
 }
 
-/// The modes of a watch, as a set of bits. Three bits stand for watches in Apache's data table, and two for watches in
+/// The kinds of watch that a watcher has on one path, with one bit for each kind. Apache stores data watches and child
+/// watches in two separate tables. The three `DATA_` bits correspond to its data table, and the two `CHILD_` bits to
 /// its child table.
 type Modes = u32;
 
@@ -168,12 +169,13 @@ pub struct WatchSummary {
     pub watches: usize,
 }
 
-/// This many bytes at the start of each path do not count towards `LONG_BYTES_MAX` and `ALL_LONG_BYTES_MAX`. So these
-/// limits do not affect ordinary paths, which have a few hundred bytes at most.
+/// The length up to which a path counts as short. Only a path's bytes beyond this length count towards `LONG_BYTES_MAX`
+/// and `ALL_LONG_BYTES_MAX`. These limits therefore do not affect ordinary paths, which have a few hundred bytes at
+/// most.
 pub const SHORT_PATH_BYTES: usize = 1024;
 
-/// Limits how many bytes one watcher may use for very long paths. Only the bytes after the first [`SHORT_PATH_BYTES`]
-/// of each path count. The limit is large enough for the paths of eight requests of maximum size.
+/// Limits the memory that one watcher may use for very long paths, in bytes. The first [`SHORT_PATH_BYTES`] of each
+/// path do not count towards the limit. The limit allows eight paths that are each as long as the largest request.
 pub const LONG_BYTES_MAX: usize = 8 << 20;
 
 /// Like `LONG_BYTES_MAX`, but limits the total over all watchers of a table.
@@ -235,9 +237,9 @@ const PATH_OVERHEAD_BYTES: usize = 80;
 /// The memory that one watch uses: 4 bytes in its path's list of watchers, and 4 bytes in its watcher's list of paths.
 const WATCH_BYTES: usize = 8;
 
-/// Delays the cleanup of a watcher's list of paths. When a watch fires, its entry stays in that list and becomes stale.
-/// The stale entries are removed once the list is longer than `2 * live + STALE_SLACK`. Here `live` is the number of
-/// paths that the watcher still watches.
+/// How many extra stale entries a watcher's list of paths may hold before it is cleaned up. An entry becomes stale when
+/// its watch fires, because firing does not update the list. The cleanup runs once the list is longer than `2 * live +
+/// STALE_SLACK`. Here `live` is the number of paths that the watcher still watches.
 const STALE_SLACK: usize = 8;
 
 impl WatchTable {
@@ -384,9 +386,9 @@ impl WatchTable {
 
     /// Whether a watcher has a watch of type `kind` at `path`.
     pub fn contains(&self, path: &str, kind: WatcherType, watcher: Watcher) -> bool {
-        // For a persistent watch, the check below accepts the data mode or the child mode, while Apache checks only its
-        // data watches. The result is the same, because a persistent watch always counts as both a data watch and a
-        // child watch.
+        // For a persistent watch, the check below gives the same result as Apache's. Apache looks only among its data
+        // watches, while this check accepts the data mode or the child mode. That makes no difference, because a
+        // persistent watch always counts as both a data watch and a child watch.
         self.paths.find(path).is_some_and(|place| self.paths.watchers(place.slot).modes(watcher) & kind.modes() != 0)
     }
 
@@ -466,9 +468,9 @@ impl WatchTable {
         })
     }
 
-    /// Visits some of the paths with data watches, starting at position `from` (0 for the first call). Returns the
-    /// position for the next call, or `None` at the end. `work` limits the effort: each path, each watcher and every 64
-    /// bytes of a path cost one unit.
+    /// Visits the next few paths that have data watches, starting at position `from` (0 for the first call). Returns
+    /// the position for the next call, or `None` at the end. The call stops after about `work` units of work. A path
+    /// costs one unit, plus one for each of its watchers and one for every 64 bytes of its length.
     ///
     /// The table may change between calls. A watch that exists throughout is visited exactly once.
     pub fn list_some(
@@ -508,8 +510,8 @@ impl WatchTable {
         })
     }
 
-    /// Removes one-shot watches from the paths in `slots`. `spent` names the watch modes that every watcher of these
-    /// paths loses.
+    /// Removes one-shot watches from the paths in `slots`. `spent` holds the watch modes to remove. They are removed
+    /// for every watcher of these paths.
     ///
     /// All the paths must have identical watcher lists, because the function updates one list and copies it to the
     /// others. Afterwards, the caller must release each path that has no watchers left.
@@ -553,8 +555,8 @@ impl WatchTable {
         })
     }
 
-    /// Lowers the usage counters of `watchers`, which have all stopped watching the same set of paths. `weight` is the
-    /// amount that this set of paths had added to each watcher's counters.
+    /// Subtracts `weight` from the usage counters of each watcher. All `watchers` have stopped watching the same paths,
+    /// and `weight` is the combined weight of those paths.
     #[inline]
     fn no_longer_watching(&mut self, weight: Weight, watchers: impl Iterator<Item = Watcher> + Clone) {
         if weight.long_bytes > 0 {
@@ -581,9 +583,9 @@ impl WatchTable {
         self.long_bytes -= bytes;
     }
 
-    /// Removes stale slots from a watcher's list once there are too many. A slot becomes stale when its watch fires,
-    /// because firing does not update the list. This sweep keeps the list's length proportional to the number of live
-    /// watches.
+    /// Removes stale entries from a watcher's list of watched paths, once there are too many. An entry becomes stale
+    /// when its watch fires, because firing does not update the list. This sweep keeps the list's length proportional
+    /// to the number of live watches.
     fn sweep_if_stale(&mut self, watcher: Watcher) {
         let left = &mut self.left[watcher.0 as usize];
         if left.slots.as_slice().len() > 2 * left.live as usize + STALE_SLACK {

@@ -48,8 +48,8 @@ pub(super) struct Paths {
     text_bytes: usize,
     /// The hash table for finding a path in `entries`. The table's length is a power of two or zero.
     index: Vec<IndexEntry>,
-    /// A cache that avoids comparing long paths repeatedly. For a path longer than a [`BLOCK`], it remembers which
-    /// watched path was most recently found to be a prefix of that path.
+    /// A cache that avoids comparing the same long paths repeatedly. It covers only paths that are longer than a
+    /// [`BLOCK`]. For each such path, the cache remembers one watched prefix: the one that was found most recently.
     prefixes: Prefixes,
 }
 
@@ -88,9 +88,11 @@ impl Paths {
         self.hash_prefix(&self.states(path), path)
     }
 
-    /// Returns the hash of `prefix`, which is a path or one of its ancestors. Long paths are hashed block by block.
-    /// `states` must hold the running hash after each block of the whole path, as returned by [states](Self::states).
-    /// This function reuses those hashes, so it hashes only the last block of `prefix`.
+    /// Returns the hash of `prefix`, reusing the work of hashing a full path. `prefix` must be that full path or one of
+    /// its ancestors.
+    ///
+    /// A long path is hashed block by block. `states` must hold the intermediate hashes of the full path, as returned
+    /// by [states](Self::states). This function then needs to hash only the last block of `prefix`.
     fn hash_prefix(&self, states: &[u64], prefix: &str) -> u32 {
         let hash = match prefix.len().saturating_sub(1) / BLOCK {
             0 => self.hasher.hash_one(prefix),
@@ -135,8 +137,9 @@ impl Paths {
     /// `previous` is the slot of the last watched ancestor that `above` found, if any. It often lets this function
     /// avoid comparing bytes.
     ///
-    /// `ancestor` is always a prefix of the path in `previous`. Suppose that the prefix cache shows that the path in
-    /// `slot` is also a prefix of that path. If the two prefixes have the same length, they must be equal.
+    /// The shortcut works because `ancestor` is always a prefix of the path in `previous`. The prefix cache may already
+    /// know that the path in `slot` is a prefix of the path in `previous` too. Two prefixes of one path are equal if
+    /// they have the same length, so comparing the lengths is then enough.
     #[inline]
     fn is_ancestor(&self, slot: PathSlot, ancestor: &str, previous: Option<PathSlot>) -> bool {
         let stored = self.path(slot);
@@ -214,9 +217,9 @@ impl Paths {
         self.entries.get(slot.0 as usize).map(|entry| &*entry.path)
     }
 
-    /// The watchers of a slot, or an empty set if the slot no longer exists. A caller may hold such a stale slot,
-    /// because each watcher keeps its own list of slots. Those lists are not updated when the table loses its last path
-    /// and frees all slots.
+    /// Returns the watchers of a slot, or an empty set if the slot no longer exists. The table frees all its slots when
+    /// its last path is removed. But each watcher keeps its own list of slots, and the table does not update those
+    /// lists. So a caller may still pass a freed slot.
     pub(super) fn watchers(&self, slot: PathSlot) -> &Watchers {
         const NOBODY: &Watchers = &Watchers::NONE;
         self.entries.get(slot.0 as usize).map_or(NOBODY, |entry| &entry.watchers)
@@ -278,9 +281,10 @@ impl Paths {
             assert!(self.index[at].slot != NO_SLOT, "the slot of a watched path is not in the index");
             at = (at + 1) & mask;
         }
-        // Backward-shift deletion. The removed entry leaves a gap at `at`, and a lookup stops at a gap. So move later
-        // entries back to fill it. A lookup starts at the entry's `home` position, which the hash selects. An entry may
-        // therefore move only if its `home` is at or before the gap.
+        // Close the gap that the removed entry leaves at `at`, by moving later entries back (backward-shift deletion).
+        // A lookup starts at the position that the hash selects (`home`), and stops at the first gap. So it would miss
+        // the entries after this gap. An entry must never move to a position before its `home`, because a lookup would
+        // miss it there too.
         let mut behind = at;
         loop {
             behind = (behind + 1) & mask;
@@ -322,8 +326,9 @@ fn parent(path: &str) -> Option<&str> {
 mod tests {
     use super::*;
 
-    /// Adds and removes long paths under `/aaa...` and `/bbb...` at random. A freed slot is thus reused for a different
-    /// path of the same length. The `above` method must not mistake this new path for the slot's previous path.
+    /// The `above` method must not confuse the path in a reused slot with the path that the slot held before. The test
+    /// adds and removes long paths under `/aaa...` and `/bbb...` at random. Freed slots are therefore reused for
+    /// different paths of the same length.
     #[test]
     fn long_ancestors_are_found_while_watches_come_and_go() {
         let levels =

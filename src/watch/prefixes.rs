@@ -16,8 +16,8 @@ use foldhash::fast::FixedState;
 
 use super::slot::PathSlot;
 
-/// The prefix cache of a watch table. For each long watched path, it remembers the watched path that was most recently
-/// found to be its prefix.
+/// The prefix cache of a watch table. For each long watched path, the cache remembers one shorter watched path that is
+/// a prefix of it. If several such prefixes were found, the cache keeps the most recent one.
 #[derive(Clone, Debug)]
 pub(super) struct Prefixes {
     by_slot: HashMap<PathSlot, LongPath, FixedState>,
@@ -48,9 +48,9 @@ impl Prefixes {
         self.by_slot.remove(&slot);
     }
 
-    /// Whether the path in slot `shorter` is a prefix of the path in slot `longer`. The longer path remembers the last
-    /// prefix that was found for it. If that is `shorter`, no comparison is needed. Otherwise this function calls
-    /// `compare`, and remembers a positive answer.
+    /// Returns whether the path in slot `shorter` is a prefix of the path in slot `longer`. The cache stores one known
+    /// prefix for each path. If it stores `shorter` for `longer`, the result is true without a comparison. Otherwise,
+    /// this function calls `compare` and caches a positive result.
     ///
     /// # Panics
     /// If one of the paths was not [added](Self::add).

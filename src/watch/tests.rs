@@ -195,7 +195,8 @@ fn a_watcher_whose_list_has_a_duplicate_slot_can_be_dropped() {
     table.add("/a", WatchKind::Data, A);
     table.add("/b", WatchKind::Data, A);
     assert_eq!(heard(&mut table, EventType::NodeDeleted, "/a"), [A]);
-    // The watch on /a has fired, but A's list still contains the slot of /a. /c now reuses that slot.
+    // The watch on /a has fired, so its slot in the table is free. However, A's list of slots still contains it. The
+    // watch on /c reuses that slot, so A's list then contains the slot twice.
     table.add("/c", WatchKind::Data, A);
     table.drop_watcher(A);
     assert!(table.is_empty() && table.left.is_empty() && table.paths.is_empty());
@@ -357,8 +358,8 @@ fn a_watch_is_small() {
 
 #[test]
 fn a_watcher_can_be_dropped_after_all_watches_have_fired() {
-    // Regression test. The table frees all its path slots when the last watch in the table fires. The watcher's list of
-    // paths then still refers to the freed slots.
+    // Regression test. When the last watch fires, the table frees the slots in which it stores paths. The watcher still
+    // has a list of those slots, and dropping the watcher must cope with that stale list.
     let mut table = WatchTable::new(7);
     for path in ["/a", "/b", "/c"] {
         table.add(path, WatchKind::Data, Watcher(3));

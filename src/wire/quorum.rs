@@ -172,9 +172,11 @@ pub struct LearnerInfo {
     /// The id of the transaction history that the learner's data belongs to. Unknown if the learner is an Apache
     /// server.
     pub history: HistoryId,
-    /// Whether the learner supports a leader that splits the closing of one session into several transactions. Such a
-    /// learner never lets a client resume a session that is partly closed. It also accepts that the leader answers
-    /// requests of different sessions out of order. False for Apache servers and for earlier releases of this server.
+    /// Whether the learner supports closing a session in several transactions. False for Apache servers and for earlier
+    /// releases of this server.
+    ///
+    /// A learner that sets this flag makes two promises. It never lets a client resume a partly closed session. It also
+    /// accepts that the leader answers requests of different sessions out of order.
     pub ends_in_steps: bool,
 }
 
@@ -391,11 +393,12 @@ pub struct PacketReader {
     /// incomplete packet repeatedly.
     needed: usize,
     data_max: usize,
-    /// The progress of the scan through the client identities (`authinfo`) of the first packet in `unread`. In a
-    /// packet, the identities come after the data. This field is therefore `None` until all of the data has arrived.
+    /// How far the reader has scanned the client identities (`authinfo`) of the first packet in `unread`. It is `None`
+    /// until the packet's data has fully arrived, because the identities come after the data.
     skim: Option<Skim>,
-    /// The packet that is being read, if its client identities exceed `IDENTITIES_BYTES_MAX`. The reader has already
-    /// taken the packet's header and data out of `unread`. It discards the identities as they arrive.
+    /// Set while the reader skips a packet's client identities because they exceed `IDENTITIES_BYTES_MAX`. The reader
+    /// discards those identities as they arrive. Meanwhile, this field holds the packet's header and data, which are no
+    /// longer in `unread`.
     oversized: Option<Oversized>,
 }
 
@@ -547,8 +550,8 @@ impl Skim {
 #[derive(Debug)]
 struct Oversized {
     head: QuorumPacket,
-    /// How far the reader has got in skipping the identities. The offset `skim.next` counts from the start of
-    /// `PacketReader::unread`. The packet's header and data have already been removed from that buffer.
+    /// Tracks the reader's progress through the identities that it skips. `skim.next` is an offset into
+    /// `PacketReader::unread`, which no longer contains the packet's header and data.
     skim: Skim,
 }
 

@@ -22,8 +22,8 @@ use super::txn::{TxnDigest, TxnHeader};
 /// Random bytes that only servers know.
 pub type Secret = [u8; 16];
 
-/// How many different key numbers exist. A key's number is called its generation, and wraps around to 0 at this value.
-/// Each session id contains the number of the key that was in use when the id was chosen.
+/// The number of distinct key generations. A generation is a number that identifies a key, and it wraps around to 0 at
+/// this value. Each session id contains the generation of the key that was in use when the id was chosen.
 pub const GENERATIONS: u8 = 64;
 
 /// Whether the members of an ensemble use a key.
@@ -120,8 +120,8 @@ impl SessionKey {
         list.iter().any(|acl| acl.id.scheme == SCHEME)
     }
 
-    /// Decodes a key that `to_list` encoded as an ACL for a snapshot. Returns `None` for an ordinary ACL, which carries
-    /// no key.
+    /// Extracts the session key from an ACL that `to_list` created. Snapshots store session keys in this form. Returns
+    /// `None` for an ordinary ACL, which contains no key.
     pub fn from_list(list: &AclList<'_>) -> Option<Self> {
         let entry = list.iter().find(|acl| acl.id.scheme == SCHEME)?;
         let digit = |pair: &[u8]| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok();
@@ -133,9 +133,11 @@ impl SessionKey {
 impl KeyChange {
     /// Returns the key change that a transaction record contains, if any. Nearly all records contain none.
     ///
-    /// A key change can be stored in an error transaction, with the key appended after the error code. An Apache leader
-    /// drops the appended key when it sends the transaction to a learner. The learner can still tell that a key was
-    /// withdrawn (taken out of use), because a withdrawal has its own error code.
+    /// An error transaction can carry a key change. Its error code says whether the key is now in use or withdrawn (no
+    /// longer used). The key itself comes at the end of the record.
+    ///
+    /// An Apache leader drops the key when it sends the transaction to a learner. The learner can still recognize a
+    /// withdrawal from the error code alone.
     pub fn of_record(record: &[u8]) -> Option<Self> {
         let number = |at: usize| Some(i32::from_be_bytes(*record.get(at..)?.first_chunk()?));
         let carried = || record.get(OFFSET..).and_then(SessionKey::from_bytes).map(Self::Set);

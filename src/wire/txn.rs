@@ -166,7 +166,8 @@ impl<'a> Txn<'a> {
     pub fn decode(op: OpCode, reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         if op == OpCode::MULTI {
             let count = reader.count()?.unwrap_or(0);
-            // `count` is untrusted. Each operation takes at least eight bytes, so the input's length caps the capacity.
+            // `count` is untrusted, so reserve space only for as many operations as the input can hold. Each operation
+            // takes at least eight bytes.
             let mut txns = Vec::with_capacity(count.min(reader.rest().len() / 8));
             for _ in 0..count {
                 let op = OpCode(reader.i32()?);
@@ -327,8 +328,8 @@ impl<'a> TxnRecord<'a> {
             TxnDigest::LEN.. => Some(TxnDigest { version: reader.i32()?, tree: reader.i64()?.cast_unsigned() }),
             _ => None,
         };
-        // A digest with version 0 is only padding, so ignore it. A session key is stored after the digest, so a record
-        // with a key but no digest has zeros there (see `session_key`).
+        // Ignore a digest with version 0, because it is only padding. A record can store a session key after the digest
+        // (see `session_key`). If such a record has no digest, zeros take the digest's place.
         Ok(Self { header, txn, digest: digest.filter(|digest| digest.version != 0) })
     }
 

@@ -10,7 +10,7 @@
 //!
 //! Disk completions (`epochs_saved`, `durable`, `truncated`, `snapshot_installed`) must go to the *same* state machine
 //! that made the request. So when a term ends, wait for all outstanding disk operations before creating the next state
-//! machine. The zxid that the new state machine is given as the end of the log must be durable.
+//! machine. Its constructor takes the last zxid in the log, and the log must be durable up to that zxid.
 //!
 //! # Persist before sending
 //!
@@ -40,9 +40,9 @@
 //! The saved currentEpoch may be lower than the epoch of the last record in the log. Both the leader and the learner
 //! then raise currentEpoch to that record's epoch.
 //!
-//! This is safe because records arrive in order. Before any record of an epoch, a server receives that epoch's *initial
-//! history*: all the records that its leader started with. So currentEpoch never gets ahead of the history in the log
-//! (ZOOKEEPER-4643).
+//! Raising currentEpoch to an epoch is safe if the log contains that epoch's *initial history*: all records that the
+//! epoch's leader started with. Records arrive in order, so a server receives the initial history before any record of
+//! the epoch itself. A log with a record of the epoch therefore also contains the initial history (ZOOKEEPER-4643).
 //!
 //! # Modules
 //!
@@ -57,9 +57,10 @@
 //! commits, the leader needs a quorum of the old configuration *and* a quorum of the new one. It needs both to commit
 //! later records and to stay leader. After the commit, only the new configuration counts.
 //!
-//! Before a server acknowledges the transaction, it saves the new configuration as its *last seen* configuration. Until
-//! the transaction is committed or dropped, that server uses the old and the new configuration to vote, lead and
-//! follow. So two leaders can never both have a quorum.
+//! The other servers also require both quorums, which rules out two leaders during a reconfiguration. Before a server
+//! acknowledges the reconfig transaction, it saves the new configuration as its *last seen* configuration. Until the
+//! transaction is committed or dropped, that server uses both the old and the new configuration to vote, lead and
+//! follow.
 //! - `leader::reconfig` tracks both quorums, chooses the next leader and hands over to it. A new leader completes its
 //!   predecessor's pending reconfiguration with NEWLEADER.
 //! - A learner first sees a configuration in its proposal ([`LearnerAction::ConfigurationSeen`]). COMMITANDACTIVATE or
@@ -94,9 +95,10 @@ pub use learner::{Learner, LearnerAction, LearnerPhase, WAITING_BYTES_MAX};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct LinkId(pub u32);
 
-/// The highest usable epoch. An epoch is the upper 32 bits of a signed zxid, so it must fit in an `i32`. A leader must
-/// choose a higher epoch than its learners have accepted. It therefore rejects a learner whose accepted epoch is at or
-/// above this limit.
+/// The highest usable epoch. An epoch is the upper 32 bits of a signed zxid, so it must fit in an `i32`.
+///
+/// A leader's epoch must be higher than every epoch that its learners have accepted. If a learner has already accepted
+/// `EPOCH_MAX` or more, no such epoch is left, so the leader rejects that learner.
 pub const EPOCH_MAX: Epoch = Epoch(i32::MAX as u32 - 1);
 
 /// The zxid that a learner sends in its PING while it is still receiving or installing a snapshot. The first PING with
@@ -149,9 +151,9 @@ pub struct Options {
     pub last_seen: Option<Arc<Membership>>,
     /// `reconfigEnabled`. If false, the server never adopts another configuration (ZOOKEEPER-3829).
     pub reconfig_enabled: bool,
-    /// `leader.maxTimeToWaitForEpoch`, in milliseconds. It lets a new leader give up early while it waits for a quorum.
-    /// After this time, the waiting leader steps down as soon as any voter starts a new election. With `None`, the
-    /// leader ignores such elections and waits at most until initLimit ends.
+    /// `leader.maxTimeToWaitForEpoch`, in milliseconds. This setting lets a new leader stop waiting for a quorum before
+    /// initLimit ends. Once the leader has waited this long, it steps down if any voter starts a new election. With
+    /// `None`, the leader ignores such elections and waits up to initLimit.
     pub max_time_to_wait_for_epoch_ms: Option<u64>,
     /// How long an elected leader waits for a quorum of servers to report their accepted epochs, in milliseconds. The
     /// wait never exceeds initLimit. The servers that voted for this leader normally connect at once. If they do not
@@ -161,27 +163,27 @@ pub struct Options {
     pub strangers: Strangers,
     /// `zookeeper.forceSnapshotSync` of a leader: always send a snapshot.
     pub force_snapshot_sync: bool,
-    /// For a learner: whether to make the leader send a snapshot. The learner does this by hiding its own history from
-    /// the leader. A [`LearnerAction::Abandon`] can ask for a snapshot. In that case, set this flag for the next
-    /// attempt to connect to the same leader.
+    /// For a learner: whether to force the leader to send a snapshot. The learner then hides its own history from the
+    /// leader. Set this flag when you reconnect to the same leader after a [`LearnerAction::Abandon`] that asked for a
+    /// snapshot.
     ///
-    /// A learner that hides its history does not count towards the quorum that establishes an epoch. The leader must
-    /// therefore have a quorum without this learner.
+    /// With this flag, the learner does not count towards the quorum that establishes an epoch. So it gets the snapshot
+    /// only if the other servers form a quorum without it.
     pub want_snapshot: bool,
     /// For a leader: the maximum size of a record in a DIFF, in bytes. Apache's learners reject larger records. If a
     /// DIFF would contain a larger record, the leader sends a snapshot instead. Such a record can only have been
     /// written by an earlier release of this server.
     pub record_bytes_max: usize,
-    /// For a learner: the leader's epoch as reported by a quorum of other members, or 0 if no quorum reported it.
-    /// Normally a learner rejects an epoch that exceeds its accepted epoch by more than [`Epoch::LEAP_MAX`]. This
-    /// report lets the learner accept such an epoch.
+    /// For a learner: the leader's epoch as reported by a quorum of other members, or 0 if no quorum reported it. This
+    /// value lets a learner join even if it is many epochs behind. Without it, the learner would reject a leader whose
+    /// epoch is more than [`Epoch::LEAP_MAX`] above the learner's accepted epoch.
     pub reported_epoch: Epoch,
     /// The history id of this server's data.
     pub history: HistoryId,
     /// For a learner: whether its data was restored from a snapshot file and it has had no leader since then.
     pub is_newly_restored: bool,
-    /// For a leader: true if its history id existed before this term, so that other servers may know it. False if the
-    /// id was just generated.
+    /// For a leader: whether it already had a history id before this term. If so, other servers may know that id. If
+    /// not, `history` holds an id that the leader has just generated.
     pub is_named: bool,
     /// Whether this server's history is certain to contain every write that the server has acknowledged. If not, a
     /// leader must not count this server towards the quorum that establishes the leader's epoch.
@@ -230,9 +232,9 @@ impl Options {
     /// last known to be current. It renews the lease every half tick, so a renewal can be a whole tick late without
     /// causing a gap.
     ///
-    /// When a session ends, a server may keep answering its client for at most two ticks. The lease length respects
-    /// that limit. The leader's lease lasts 1.5 ticks, and a learner's lease ends at most 0.25 ticks later. The total
-    /// is 1.75 ticks.
+    /// The lease must be short, because a server must stop answering a client within two ticks after its session ends.
+    /// The leader's lease lasts 1.5 ticks, and a learner's lease ends at most 0.25 ticks later. The total of 1.75 ticks
+    /// is within that limit.
     fn lease(&self) -> Duration {
         Duration::from_millis(self.tick_ms * 3 / 2)
     }
@@ -246,13 +248,16 @@ impl Options {
         self.configurations().any(|configuration| configuration.is_participant(server))
     }
 
-    /// Whether `server` counts towards the quorums that establish a term. A voter that joins as a follower always
-    /// counts. A server that joins as an observer may also be listed as a voter. The answer then depends on which
-    /// configuration lists it.
+    /// Whether `server` counts towards the quorums that establish a term. Only a voter can count, and a voter that
+    /// connects as a follower always does.
     ///
-    /// The observer counts if the proposed configuration lists it as a voter and the committed one does not. The leader
-    /// needs a quorum of the proposed configuration too (`SyncedLearnerTracker.addAck`). Counting the observer is safe,
-    /// because it saves its accepted epoch and its history as durably as a follower does.
+    /// A voter may also connect as an observer. Whether that observer counts depends on which configuration lists it as
+    /// a voter.
+    ///
+    /// The observer counts if it is about to become a voter, meaning that only the proposed configuration lists it as
+    /// one. The leader may need this observer to form a quorum of the proposed configuration
+    /// (`SyncedLearnerTracker.addAck`). Counting the observer is safe, because it saves its accepted epoch and its
+    /// history as durably as a follower does.
     ///
     /// If it is a voter in the committed configuration, it does not count.
     fn decides_term(&self, server: ServerId, is_observer: bool) -> bool {
@@ -269,8 +274,8 @@ impl Options {
         self.configurations().all(|configuration| configuration.contains_quorum(servers.iter().copied()))
     }
 
-    /// Whether every quorum contains at least one of these servers, in both the committed and the proposed
-    /// configuration.
+    /// Whether every possible quorum includes at least one of `servers`. This must hold for both the committed and the
+    /// proposed configuration.
     fn is_in_every_quorum(&self, servers: &BTreeSet<ServerId>) -> bool {
         self.configurations().all(|configuration| {
             let others = configuration.participants().map(|member| member.id).filter(|id| !servers.contains(id));
@@ -278,10 +283,12 @@ impl Options {
         })
     }
 
-    /// Returns the greater of `epoch` and the epoch in which the newest configuration was created. A new leader must
-    /// choose a higher epoch than this result. The reason is that a configuration's version is a zxid, which starts
-    /// with the epoch. With a lower epoch, the leader's reconfigurations would get lower versions than the current
-    /// configuration, and members would ignore them.
+    /// Returns the epoch that a new leader's epoch must exceed. That is `epoch` or the epoch in which the newest
+    /// configuration was created, whichever is greater.
+    ///
+    /// The configuration matters because its version is a zxid, and zxids are compared by epoch first. A leader with a
+    /// lower epoch would give its reconfigurations lower versions than the current configuration has. The members would
+    /// then ignore those reconfigurations.
     ///
     /// The configuration's epoch can exceed `epoch` if an operator wiped or restored the data but kept the
     /// configuration files. However, if the difference is more than [`Epoch::LEAP_MAX`], the configuration's version is

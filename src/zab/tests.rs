@@ -74,8 +74,8 @@ fn finds(fault: Fault, seed: u64) -> bool {
 
 #[test]
 fn checkers_detect_every_injected_fault() {
-    // Each fault is listed with a seed that once exposed it. If that seed no longer exposes the fault, one of the first
-    // 5000 seeds must.
+    // Each fault is listed with a seed that once exposed it, and the test tries that seed first. If the fault does not
+    // show up, the test tries the first 5000 seeds. At least one of them must expose the fault.
     for (fault, seed) in [
         (Fault::AckBeforeSync, 1),
         (Fault::EpochBeforeHistory, 44),

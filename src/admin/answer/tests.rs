@@ -73,8 +73,8 @@ fn monitor() -> MonitorStatus {
     }
 }
 
-/// The status of a server with three connections. One has a session with two ephemeral znodes and three data watches,
-/// one is idle, and one sent the command.
+/// Returns the status of a server with three connections. The first has a session with two ephemeral znodes and three
+/// data watches. The second is idle. The third is the connection that sent the four-letter command.
 fn status() -> Status {
     let session = ConnectionSession {
         id: SESSION,
@@ -296,8 +296,8 @@ fn mntr_uses_apaches_names_only() {
     let known: BTreeSet<_> = APACHES.lines().collect();
     let mut status = status();
     status.monitor.figures = Figures::of(Counter::ALL, Measure::ALL, Latency::ALL);
-    // The test allows these key prefixes as exceptions, although Apache's `mntr` does not have them. Apache does count
-    // slow fsyncs, but since 3.5 it reports that count only through its admin server.
+    // These are the prefixes of the keys that this server adds to Apache's `mntr` output. The last one counts slow
+    // fsyncs. Apache has that counter too, but since 3.5 it reports the counter only through its admin server.
     let ours = ["zk_stage_", "zk_op_", "zk_audit_", "zk_fsync_threshold_exceed_count"];
     let strangers: Vec<_> = answer(Word::Mntr, &status)
         .lines()

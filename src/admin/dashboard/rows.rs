@@ -12,9 +12,9 @@ const STAGES: &str = "zoo_stage_duration_seconds";
 const READS: &str = r#", operation=~"get.*|exists|multiRead""#;
 const WRITES: &str = r#", operation=~"create|create2|createContainer|createTTL|delete|setData|setACL|multi""#;
 
-/// The query for a quantile over all servers that the viewer has chosen. Prometheus stores either the native or the
-/// classic form of a histogram, so the query tries both forms. `matchers` is either empty or holds additional label
-/// matchers after a leading comma, such as `, stage="sync"`.
+/// Builds a query that computes one quantile across all servers selected in the dashboard. Prometheus stores a
+/// histogram in either native or classic form, so the query tries both. `matchers` holds any additional label matchers
+/// and must then start with a comma, as in `, stage="sync"`.
 fn quantile(quantile: f64, histogram: &str, matchers: &str, by: &str) -> String {
     let classic_by = if by.is_empty() { "le".to_owned() } else { format!("le, {by}") };
     format!(

@@ -42,7 +42,8 @@ impl Histogram {
             native: Vec::new(),
         };
         for (us, count) in latencies.buckets() {
-            // Use the bucket's midpoint. Times are rounded down to microseconds, so the bucket ends at `us.end() + 1`.
+            // Record each time as the midpoint of its bucket, in seconds. Times were rounded down to whole
+            // microseconds, so the bucket's true upper bound is `us.end() + 1`.
             histogram.add((us.start() + us.end() + 1) as f64 / 2e6, count);
         }
         histogram

@@ -12,8 +12,9 @@ use crate::ids::ServerId;
 use crate::latency::{Histogram, Stage};
 use crate::time::WallTime;
 
-/// Maximum number of learners with their own series. A server outside the configuration can connect with any id, so
-/// without this limit it could create any number of series.
+/// Maximum number of learners that get their own Prometheus time series. Each series is labeled with the learner's
+/// server id. A server outside the configuration can connect with any id. Without this limit, it could create any
+/// number of series.
 const LEARNERS_MAX: usize = 64;
 
 /// The counters that appear in `mntr` but not in Apache's Prometheus output. Each entry holds the counter, its `zoo_*`

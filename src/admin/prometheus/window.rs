@@ -1,5 +1,5 @@
-//! Computes quantiles over a sliding time window. The window applies to the Prometheus summaries that this server has
-//! in common with Apache.
+//! Computes quantiles over a sliding time window, for the Prometheus summaries that both this server and Apache's
+//! server export.
 //!
 //! The threads that record values only add to the summaries, and know nothing about windows. This module saves a copy
 //! of all summaries every two minutes, and drops each copy after ten minutes. To compute a quantile, it subtracts the

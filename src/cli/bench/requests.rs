@@ -69,9 +69,10 @@ impl Layout {
     }
 }
 
-/// Builds the template of a create request. Each request later fills the template's two placeholders with numbers. For
-/// example, placeholder 0 gets a key's number, and placeholder 1 gets the number of its child. The znode's data starts
-/// with one of these two numbers, and `place` (0 or 1) selects which.
+/// Builds the template of a create request. `path` contains up to two placeholders, which each request later fills with
+/// numbers. For example, placeholder 0 gets a key's number, and placeholder 1 gets the number of that key's child.
+///
+/// The znode's data starts with a placeholder too. `place` (0 or 1) selects which one.
 pub(super) fn create(path: &str, pattern: &Pattern, place: usize, mode: CreateMode) -> Template {
     let data = pattern.with_place(place);
     Template::new(OpCode::CREATE, |out| {

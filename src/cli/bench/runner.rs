@@ -326,8 +326,8 @@ impl<'a> Runner<'a> {
         Err(Failure::Run(format!("interrupted while creating znodes{left}")))
     }
 
-    /// Creates the znodes that the workload operates on (the keys), and their children if it needs any. If `--reuse` is
-    /// set and the keys already exist, it creates nothing and returns false.
+    /// Creates the workload's keys, which are the znodes that it operates on. For the `children` workload, also creates
+    /// their children. Returns false without creating anything if `--reuse` is set and the keys already exist.
     fn make_keys(&mut self) -> Result<bool, Failure> {
         let args = self.args;
         let keys = args.key_count();
@@ -498,7 +498,8 @@ impl<'a> Runner<'a> {
         let records = together(&mut self.workers, works, &plan, |_| {
             timeline.follow(screen, &label, duration, &seconds);
         })?;
-        // Clamp to the measurement window: the workers may stop early (work done, signal) or late (slow responses).
+        // Count only the time between `from` and `until` as measured time. The workers stop before `until` if their
+        // work is done or a signal arrives. They stop after `until` if responses are slow.
         let now = self.clock();
         measured.cpu += cpu_time() - cpu;
         measured.wall_ns += now - begin;
@@ -593,8 +594,8 @@ fn share(count: u32, threads: u32) -> impl Fn(&Worker, u32) -> Numbers {
     move |_, thread| Box::new((thread..count).step_by(threads as usize).map(|number| [number, 0]))
 }
 
-/// Distributes the keys `0..count` among the threads, round-robin. Each key has `children` children. The thread that
-/// gets a key receives one `[key, child]` pair for each of them.
+/// Distributes the keys `0..count` among the threads, round-robin, and keeps each key's children on the same thread.
+/// For each of its keys, a thread receives the pairs `[key, 0]` to `[key, children - 1]`.
 fn share_children(count: u32, children: u32, threads: u32) -> impl Fn(&Worker, u32) -> Numbers {
     move |_, thread| {
         let keys = (thread..count).step_by(threads as usize);

@@ -111,8 +111,8 @@ impl Pattern {
         self.len
     }
 
-    /// Returns the znode data for a request template. The data has a placeholder where the key's number belongs.
-    /// `place` (0 or 1) selects the placeholder from `PLACES`.
+    /// Returns the znode data for a request template. The data starts with the placeholder `PLACES[place]`, which each
+    /// request later replaces with a number, such as its key's number.
     pub(super) fn with_place(&self, place: usize) -> Vec<u8> {
         let mut data = Vec::with_capacity(self.len);
         if self.len >= DIGITS {

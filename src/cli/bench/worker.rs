@@ -98,9 +98,9 @@ pub(super) trait Work {
 pub(super) enum After {
     /// Send the next request.
     Go,
-    /// Send the next request, and also let the thread's first connection start sending. The watch workload uses its
-    /// first connection for writes, which must not start until all watches are set. So that workload returns this value
-    /// once the last watch is set.
+    /// Send the next request, and also let the thread's first connection start sending. The watch workload returns this
+    /// value once it has set all its watches. In that workload, the first connection does the writes, and must wait
+    /// until then.
     First,
     /// The session and its connection are closed.
     Ended,
@@ -339,8 +339,8 @@ impl Worker {
         }
     }
 
-    /// Sends a connection's next requests. A churn workload keeps opening and closing sessions, so for such a workload
-    /// this method also reopens a closed connection.
+    /// Sends a connection's next requests. In a churn workload, which keeps opening and closing sessions, this method
+    /// also reopens the connection if it is closed.
     fn serve<W: Work>(
         &mut self,
         at: usize,
@@ -495,9 +495,11 @@ impl Worker {
         if self.down.is_empty() { Ok(()) } else { self.open_some(plan, record, now) }
     }
 
-    /// Reads and handles the available data. Returns the time of the read, and whether a response produced
-    /// `After::First`. In that case, the caller must let the thread's first connection send. In the watch workload,
-    /// that connection is the writer, which waits until all watches are set.
+    /// Reads and handles the available data. Returns the time of the read and a flag. If the flag is true, the caller
+    /// must let the thread's first connection start sending (`After::First`).
+    ///
+    /// The watch workload needs this flag. It writes on the first connection, and must not start writing until all
+    /// watches are set.
     fn receive<W: Work>(
         &mut self,
         at: usize,

@@ -18,7 +18,8 @@ const ROOT: &str = "/zookeeper/quota";
 const LIMITS: &str = "zookeeper_limits";
 const STATS: &str = "zookeeper_stats";
 
-/// The four kinds of limit. Each has its option letter, its key in the znode, and whether 0 is a valid limit.
+/// The four kinds of quota limit. Each tuple holds the command-line option, the key in the quota znode, and whether the
+/// limit may be 0.
 const KINDS: [(&str, &str, bool); 4] =
     [("n", COUNT, false), ("b", BYTES, true), ("N", "countHardLimit", false), ("B", "byteHardLimit", true)];
 const COUNT: &str = "count";

@@ -89,9 +89,9 @@ impl NewFolders {
     }
 }
 
-/// Creates `folder` on the device that the operator chose for the data. The operator may have made the neighboring
-/// `version-2` a symbolic link, for example to another disk. In that case, the real folder is created next to the
-/// target of `version-2`, and `folder` becomes a link to it.
+/// Creates `folder` on the device that holds Apache's data. That data is in `version-2`, in the same directory as
+/// `folder`. The operator may have made `version-2` a symbolic link, for example to another disk. In that case, the
+/// real folder is created next to the link's target, and `folder` becomes a link to the real folder.
 fn create_folder(folder: &Path) -> io::Result<()> {
     let place = folder.with_file_name(APACHE_FOLDER);
     if place.is_symlink() {
@@ -163,9 +163,9 @@ pub(super) fn put_in_place(folders: &[PathBuf], last: Zxid) -> io::Result<()> {
     }
     for (folder, place) in folders.iter().zip(&places).rev() {
         if place.exists() {
-            // The new folder must end up at `place`, and the old data at `kept`. So rename the new folder to `kept`
-            // first, and then swap `kept` with `place`. A direct swap would leave the old data in `version-2.new`, and
-            // the next export would delete it.
+            // Move the new folder to `place`, and preserve the old data under the name `kept`. To do so, rename the new
+            // folder to `kept`, and then swap it with `place`. Swapping without that rename would give the old data the
+            // temporary name `version-2.new`. The next export deletes any folder with that name.
             let kept = free_name(place.parent().expect("path has a parent"), &old_name);
             fs::rename(folder, &kept)?;
             exchange(&kept, place)?;

@@ -127,7 +127,8 @@ impl Home {
         let text = format!("dataDir={}\ninitLimit=5\nsyncLimit=5\nreconfigEnabled=true\n{first}", data_dir.display());
         fs::write(home.cfg(), text).unwrap();
         if is_read_only {
-            // Root could write to a read-only folder. To make writes fail, put a folder at each temporary file's path.
+            // Make writes fail by putting a folder at each temporary file's path. Read-only permissions would not work,
+            // because the test may run as root.
             for version in ["next", "1", "2", "3"] {
                 fs::create_dir(beside(&home.cfg(), &format!(".dynamic.{version}.tmp"))).unwrap();
             }
@@ -197,9 +198,9 @@ fn a_copied_volume_does_not_name_the_servers_of_the_original() {
     assert_eq!(started(&original.replace("127.0.0.1:2883", "elsewhere:2883")), (1, None));
 }
 
-/// Saves each entry of `saves`, and simulates a crash after `operations` file operations. After the crash, it restarts
-/// and repeats the interrupted save before it continues. Returns `false` if all saves finished before the crash was
-/// due.
+/// Saves each entry of `saves`, and simulates one crash along the way. The crash happens after `operations` file
+/// operations. The function then simulates a restart, repeats the interrupted save and continues. Returns `false` if
+/// the saves needed too few operations to reach the crash.
 fn is_cut(case: &str, home: &Home, saves: &[(Membership, Option<Membership>)], operations: u32) -> bool {
     let (_, _, mut files) = home.start();
     let (mut is_cut, mut held_before, mut newest_before) = (false, 0, 0);

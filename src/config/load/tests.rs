@@ -515,8 +515,9 @@ fn newest_membership_is_used_from_any_file() {
     assert_eq!((quorum.ensemble.version, quorum.last_seen.unwrap().version), (0, 7));
     let (_, _, quorum) = load("version=7", &[next("server.2=b:1:2\nserver.4=d:1:2\nversion=7")]);
     assert_eq!(quorum.last_seen, None, "the proposed configuration is already active");
-    // Apache's servers may leave a `.next` file behind at the start of an epoch, without any reconfiguration. The
-    // version in such a file is a zxid with counter 0. The file is ignored only if zoo.cfg has no version.
+    // Old Apache servers can leave behind a `.next` file that does not come from a reconfiguration. The version in such
+    // a file is a zxid with counter 0. If zoo.cfg has no version, this server ignores the file. Otherwise it treats the
+    // file as a proposed configuration.
     let (_, _, quorum) = load("", &[next("server.2=b:1:2\nserver.4=d:1:2\nversion=500000000")]);
     assert_eq!(quorum.last_seen, None, "the .next file does not come from a reconfiguration");
     let (_, _, quorum) = load("version=100000000", &[next("server.2=b:1:2\nserver.4=d:1:2\nversion=500000000")]);
@@ -535,7 +536,9 @@ fn without_reconfig_enabled_membership_comes_from_zoo_cfg() {
     assert_eq!((quorum.ensemble.version, quorum.ensemble.members.len(), quorum.last_seen), (0, 3, None));
 }
 
-/// A joining server has a copy of the ensemble's data. If it ran standalone, clients could change that copy.
+/// A server that is joining an ensemble must not run standalone, even if the configuration lists only one member. The
+/// joining server holds a copy of the ensemble's data. In standalone mode, clients could change that copy without the
+/// ensemble knowing.
 #[test]
 fn joining_server_does_not_run_standalone() {
     let text =

@@ -8,10 +8,11 @@
 //!  SHA-1 over the password, the string "Mighty Aphrodite" and all preceding bytes
 //! ```
 //!
-//! In this layout, a `text` is a u16 length followed by that many bytes. Passwords are encoded as UTF-16. A key is
-//! encrypted with a SHA-1 keystream. Each block of the keystream is the hash of the password and the previous block;
-//! the first block uses a salt instead. This scheme is weak, so security depends on the password's strength and the
-//! file's permissions.
+//! In this layout, a `text` is a u16 length followed by that many bytes. Passwords are encoded as UTF-16.
+//!
+//! A private key is encrypted with a keystream of SHA-1 hashes. The first block of the keystream is the hash of the
+//! password and a salt. Each later block is the hash of the password and the previous block. This scheme is weak, so
+//! security depends on the password's strength and the file's permissions.
 
 use rustls::pki_types::CertificateDer;
 use sha1::{Digest, Sha1};

@@ -53,7 +53,8 @@ fn trusted_certificates_load_from_every_store_type() {
         assert_eq!(store.trusted.len(), 3, "{name}");
         assert!(wanted.iter().all(|certificate| store.trusted.contains(certificate)), "{name}");
     }
-    // As in Java, only the first certificate in a key's chain is trusted, not the CA certificates after it.
+    // A key store can also be used as a trust store. Each private key in it comes with a certificate chain. As in Java,
+    // only the first certificate of that chain is trusted, not the CA certificates after it.
     let own = &pem("server.pem").keys[0].chain[0];
     for name in ["server.p12", "server_keytool.jks"] {
         let store = decode(&file(name), kind(name), PASSWORD, Purpose::Trust).unwrap();

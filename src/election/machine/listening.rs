@@ -1,10 +1,12 @@
 //! The election rules for a server that cannot prove that its history is complete. The server *listens* first: it
 //! collects the other servers' votes before it votes itself.
 //!
-//! Such a server may be new, or it may have lost its disk with writes that it acknowledged. In the second case, its
-//! vote could elect a leader without these writes (ZOOKEEPER-2325). Only the other servers know which case applies. So
-//! the listening server first sends them a vote that is never counted ([`LOST`]). Its next step depends on their
-//! answers:
+//! Such a server may be new, or it may have lost its disk and, with it, acknowledged writes. In the second case, its
+//! vote could help to elect a leader that lacks these writes (ZOOKEEPER-2325). Only the other servers know which case
+//! applies.
+//!
+//! To get their answers, the listening server sends them a vote that is never counted ([`LOST`]). Its next step depends
+//! on those answers:
 //!
 //! - A quorum has answered, and no answer shows ensemble data: the ensemble is new. The server votes normally, but
 //!   first gives the remaining voters time to answer ([`PATIENCE_WAITS`]). One of them may be a formerly standalone
@@ -40,12 +42,13 @@ pub(super) struct Listening {
     has_heard_history: bool,
     /// The most recent vote received from each connected voter.
     heard: BTreeMap<ServerId, Vote>,
-    /// The time at which this server casts its vote, even if some voters have not answered. It is set once the ensemble
-    /// appears to be new: a quorum has answered, and no answer shows ensemble data.
+    /// The deadline at which this server stops waiting for the remaining voters and casts its vote. It is set only
+    /// while the ensemble appears to be new: a quorum has answered, and no answer shows ensemble data.
     pub(super) vote_at: Option<Instant>,
 }
 
-/// Whether this vote shows that an ensemble has, or had, a leader. `promised` is the epoch that this server has accepted.
+/// Whether `vote` shows that the ensemble has a leader, or had one earlier. If so, this server assumes that the
+/// ensemble has data. `promised` is this server's accepted epoch.
 fn shows_data(vote: &Vote, promised: Epoch) -> bool {
     vote.state != ServerState::Looking || has_history(vote, promised)
 }
@@ -53,8 +56,9 @@ fn shows_data(vote: &Vote, promised: Epoch) -> bool {
 /// Whether this vote shows that the ensemble has a history that was written under an elected leader. `promised` is the
 /// epoch that this server has accepted.
 ///
-/// A vote can have an epoch but no transactions. It then counts as a history only if that epoch is later than
-/// `promised`. Otherwise it only shows that the first leader of a new ensemble failed before writing anything.
+/// A vote may carry an epoch but no transactions. If that epoch is at most `promised`, the vote does not show a
+/// history. It only shows that the first leader of a new ensemble failed before writing anything. An epoch later than
+/// `promised` does count as a history.
 fn has_history(vote: &Vote, promised: Epoch) -> bool {
     let is_begun = vote.peer_epoch > 0 && (vote.zxid > Zxid::ZERO || vote.peer_epoch > i64::from(promised.0));
     vote.zxid != LOST && (vote.zxid.epoch() > Epoch(0) || is_begun)
@@ -86,21 +90,24 @@ impl Election {
         self.pledge = None;
     }
 
-    /// Returns whether the election must restart after a configuration change. Only a server that cannot prove that its
-    /// history is complete needs a restart. Such a server restarts the election if it has just become a voter or
-    /// stopped being a voter. `had_vote` tells whether this server was a voter before the change.
+    /// Returns whether this server must restart its election after a configuration change. This concerns only a server
+    /// that cannot prove that its history is complete. Such a server must listen to the other votes first, but only if
+    /// it is a voter. So it restarts whenever it becomes a voter or stops being one.
+    ///
+    /// `had_vote` tells whether this server was a voter before the change.
     pub(super) fn vote_may_have_changed(&mut self, had_vote: bool) -> bool {
         let has_changed = self.is_unproven && self.is_voter() != had_vote;
         if has_changed {
-            // Pass `true` for `knows_of_data`. The configuration has changed, so the ensemble has had a leader and is
-            // not new.
+            // Only a leader can change the configuration, so this ensemble is not new. Therefore pass `true` for
+            // `knows_of_data`.
             self.begin_to_listen(true);
         }
         has_changed
     }
 
-    /// Whether a vote has shown that another server has a history that this server lacks. Only a listening server
-    /// tracks this. The result stays true even if the other server fails afterwards.
+    /// Whether another server's vote has shown that the ensemble already has a history. This is tracked only in the
+    /// listening phase, before this server casts its own vote. During that phase, the result stays true even if the
+    /// other server fails.
     pub fn has_heard_history(&self) -> bool {
         self.listening.as_ref().is_some_and(|listening| listening.has_heard_history)
     }
@@ -144,7 +151,8 @@ impl Election {
     pub(super) fn may_vote(&mut self, now: Instant) {
         let Some(Listening { knows_of_data, has_heard_history, heard, vote_at }) = &self.listening else { return };
         let my_id = self.options.my_id;
-        // Ignore votes that name this server as leader. They were cast before this server lost its disk.
+        // Ignore votes that name this server as leader, because they are outdated. This server has not voted since it
+        // started listening. So such votes rely on its earlier history, which it may have lost with its disk.
         let answers = || {
             heard
                 .iter()
@@ -160,13 +168,13 @@ impl Election {
             self.listening.as_mut().expect("the server is listening").vote_at = due;
             return;
         }
-        // When choosing the best candidate, transactions of epoch 0 also count as data. They come from a former
-        // standalone server, and that server must win against servers that have no data.
+        // A former standalone server must win against servers that have no data. Its transactions have epoch 0, which
+        // `shows_data` does not count. So here, any zxid above zero also counts as data.
         let has_data = |vote: &Vote| shows_data(vote, promised) || vote.zxid > Zxid::ZERO;
         let best = answers().map(|(_, vote)| *vote).filter(has_data).max_by_key(Vote::rank);
         self.listening = None;
-        // From now on, this server never votes for a candidate that is worse than the best reported one. `pledge`
-        // stores that candidate. No pledge is needed if this server itself ranks at least as high.
+        // Set `pledge` to the best candidate that the other voters reported. From now on, this server never votes for a
+        // worse candidate. No pledge is needed if this server ranks at least as high as the best candidate.
         let own = self.initial().rank();
         self.pledge = best.filter(|best| best.rank() > own);
         self.begin_round(now);

@@ -1,9 +1,11 @@
 //! Simulates elections of 3, 5 and 7 servers with delays, losses and restarts. One seed determines each run.
 //!
-//! A run has a phase with faults, followed by a phase without faults. In the first phase, notifications may be lost or
-//! up to half a second late, and links are cut for a while. Each peer's messages stay in order, as with TCP, but those
-//! of different peers may be reordered. Servers also crash and restart with their durable state, although the first
-//! server may lose its data.
+//! A run has two phases: the first has faults, and the second has none. During the first phase, notifications may be
+//! lost or arrive up to half a second late. Links are cut for a while, and servers crash and restart with their durable
+//! state.
+//!
+//! As with TCP, the messages from one server to another always stay in order. Messages from different senders may
+//! overtake each other.
 //!
 //! The simulation uses a simplified model of ZAB. A leader returns to looking if it has no quorum of followers within
 //! [`PATIENCE_MS`]. A follower returns to looking if the server that it chose is not leading by then. A leader with a
@@ -11,8 +13,8 @@
 //! follower with a newer history.
 //!
 //! The simulation checks three properties. First, an established leader's history is at least as new as any history
-//! that a quorum ever had. Second, the run ends with exactly one leader, which all other servers follow. Third, the
-//! earliest leader has the best history among the servers that voted for it.
+//! that a quorum ever had. Second, the run ends with exactly one leader, which all other servers follow. Third, in a
+//! run without faults, the first election's winner has the newest history among the servers that voted for it.
 
 use super::*;
 use crate::election::ElectionAction;
@@ -24,8 +26,8 @@ const FAULTS_MS: u64 = 20_000;
 /// it resends its vote.
 const END_MS: u64 = 150_000;
 const PATIENCE_MS: u64 = 1_500;
-/// The maximum number of steps in a run. A correct run needs fewer. The limit stops a run in which an election timer
-/// never advances, so that simulated time stands still.
+/// A run fails if it reaches this many steps. A correct run needs fewer. Without the limit, an election timer that
+/// never advances would freeze simulated time, and the run would never end.
 const STEPS_MAX: u64 = 1_000_000;
 /// How often a server checks that its leader still leads.
 const STEP_MS: u64 = 20;
@@ -57,9 +59,9 @@ struct Server {
     /// once this server and its leader have started the new epoch with a quorum.
     outcome: Option<(Outcome, u64)>,
     established: bool,
-    /// These two fields let a follower detect that its leader was elected again, which closes the leader's earlier
-    /// connections. `term` counts the elections that this server has finished. `joined` is the leader's `term` at the
-    /// time when this server joined it. After a new election, the leader's `term` no longer equals `joined`.
+    /// `term` counts the elections that this server has finished. When a follower joins a leader, it copies the
+    /// leader's `term` into its own `joined`. If that leader is later elected again, the two values differ. The
+    /// follower then knows that its connection to the leader has been closed.
     term: u64,
     joined: u64,
     back_at: u64,

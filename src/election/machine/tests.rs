@@ -142,8 +142,9 @@ fn a_worse_vote_of_a_later_round_is_answered_only_after_finalize_wait() {
     assert_eq!(sent(&mut election), [(1, Leading, 2, 1), (3, Leading, 2, 1)]);
 }
 
-/// After a reconnect, this server resends its last message to the peer. That message must be the election's outcome,
-/// not an earlier vote. Otherwise a peer that has lost its data could vote for a candidate that is not the leader.
+/// When an election ends, the server must send the outcome to all voters. The reason is that it resends its last
+/// message whenever a peer reconnects. If that message were an old vote, it could name a candidate that is not the
+/// leader. A peer that has lost its data could then vote for that candidate.
 #[test]
 fn the_outcome_is_sent_to_all_voters() {
     let mut election = started(Options::new(ServerId(3), plain(3, 0)));
@@ -236,8 +237,9 @@ fn a_vote_of_an_earlier_round_is_answered_but_not_counted() {
     assert!(!election.votes().contains_key(&ServerId(3)));
 }
 
-/// Two looking servers must not answer each other forever, even if they stay in different rounds. The risk exists
-/// because a voter answers every looking server, but adopts a later round only from a known voter.
+/// Two looking servers must not answer each other forever, even if they stay in different election rounds. A voter
+/// answers every looking server. But it moves to the sender's later round only if it knows the sender as a voter. So
+/// the two servers may never reach the same round, and each answer could provoke another.
 #[test]
 fn two_looking_servers_do_not_answer_each_other_forever() {
     let four = plain(4, 0);
@@ -437,7 +439,8 @@ fn looking_and_decided_votes_of_the_same_round_count_together() {
     let mut election = started(options(1, plain(5, 0)));
     election.handle(at(1), ServerId(2), &says(Looking, 5, 9, 1));
     election.handle(at(1), ServerId(5), &says(Leading, 5, 9, 1));
-    // This server (1) has adopted server 2's vote for candidate 5. Servers 1, 2 and 5 form a quorum, so server 5 leads.
+    // Servers 2 and 5 vote for server 5, and this server (id 1) has adopted that vote. Three of five votes are a
+    // quorum, so server 5 leads.
     assert_eq!(outcome(&mut election), Some((5, Following)));
 }
 
@@ -632,9 +635,9 @@ fn a_configuration_with_an_implausible_version_is_not_adopted_from_a_vote() {
     assert!(takes(0, version(2 + Epoch::LEAP_MAX)), "a new server may join any ensemble");
 }
 
-/// The outcome of an election includes the leader's epoch, as reported by a quorum. A member that was away for a long
-/// time needs this value, because the leader's epoch may be far above the member's epoch. The member accepts such a
-/// jump only if a quorum confirms the leader's epoch.
+/// If a quorum reports the leader's epoch, the outcome of the election includes that epoch. A member needs it after a
+/// long absence, when the leader's epoch may be far above its own. The member accepts such a jump only if a quorum has
+/// reported the higher epoch.
 #[test]
 fn the_leaders_epoch_is_known_if_a_quorum_reports_it() {
     let reported = |votes: &[(i64, ServerState, i64, i32)]| {
@@ -752,9 +755,9 @@ fn joins_the_later_round_of_a_voter_without_a_candidate() {
     assert_eq!(outcome(&mut election), Some((1, Leading)));
 }
 
-/// An observer's vote must count if a proposed configuration makes the observer a voter. This holds even before the
-/// observer learns of that configuration. Otherwise, the server that proposed the configuration could not reach a
-/// quorum (seed 947 of the simulator).
+/// A proposed configuration makes an observer a voter, but the observer does not know that yet. The server that
+/// proposed the configuration must still count the observer's vote. Otherwise that server could not reach a quorum
+/// (seed 947 of the simulator).
 #[test]
 fn an_observer_counts_if_the_proposed_configuration_gives_it_a_vote() {
     let mut observer = started(Options::new(ServerId(2), plain(1, 1)));
@@ -774,9 +777,9 @@ fn an_observer_counts_if_the_proposed_configuration_gives_it_a_vote() {
     assert_eq!(outcome(&mut election), Some((1, Leading)));
 }
 
-/// A joining server must adopt the first candidate that it hears of, even one from an earlier round. Until then, its
-/// votes name no candidate, and an Apache server drops such votes. The Apache server would therefore never learn of the
-/// joining server's later round.
+/// A joining server must adopt the first candidate that it hears of, even one from an earlier election round. Its own
+/// votes name no candidate until it does so, and Apache servers drop such votes. An Apache server in the earlier round
+/// would then never learn that a later round has begun.
 #[test]
 fn a_joining_server_adopts_the_first_candidate_even_of_an_earlier_round() {
     let mut election = growing(2);
@@ -786,8 +789,9 @@ fn a_joining_server_adopts_the_first_candidate_even_of_an_earlier_round() {
     assert_eq!(sent(&mut election), [(1, Looking, 1, 2)]);
 }
 
-/// The old leader proposed a reconfiguration that adds this server. This server logged the proposal, but the leader
-/// crashed before writing it to its own log. This server therefore has the longest history.
+/// A server that is joining the ensemble can have the longest history. Here the old leader proposed the reconfiguration
+/// that adds the joining server, and the joining server logged it. The leader then crashed before it wrote the proposal
+/// to its own log.
 #[test]
 fn a_joining_server_is_a_candidate_only_if_its_history_is_longer() {
     let mut election = growing(2);
@@ -803,9 +807,9 @@ fn a_joining_server_is_a_candidate_only_if_its_history_is_longer() {
     assert_eq!(outcome(&mut election), Some((2, Leading)));
 }
 
-/// A server gives up on a candidate that gets no quorum and is a voter only in the proposed configuration. Voters that
-/// have not seen that configuration ignore the candidate, so it may never win. After a timeout, the server therefore
-/// starts a new round and votes for itself.
+/// A server must not wait forever for a candidate that cannot win. Here, server 1 votes for server 4, which is a voter
+/// only in the proposed configuration. Voters that have not seen that configuration ignore server 4, so it may never
+/// get a quorum. After a timeout, server 1 therefore starts a new round and votes for itself.
 #[test]
 fn a_candidate_of_the_proposed_configuration_is_given_up_without_a_quorum() {
     let mut election = looking(1);
@@ -860,9 +864,11 @@ fn an_empty_server_votes_when_a_quorum_reports_no_data() {
     }
 }
 
-/// A leader that wrote nothing must not make other servers suspect that they have lost data. Here server 2, the first
-/// leader of a new ensemble, steps down before any write. Server 3 is down. Server 1 has no data, so it collects the
-/// other servers' votes before it casts its own.
+/// A server without data must not suspect data loss just because there has already been a leader. That leader may have
+/// written nothing.
+///
+/// In this test, server 2 was the first leader of a new ensemble, and steps down before any write. Server 3 is down.
+/// Server 1 has no data, so it collects the other servers' votes before it casts its own.
 ///
 /// Server 1 sees the epoch of server 2 in those votes, but no transactions. It must then vote without waiting for
 /// server 3 to return.

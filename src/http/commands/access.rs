@@ -31,9 +31,9 @@ pub(super) fn is_cross_site(headers: &HeaderMap) -> bool {
 /// Checks that the client may run `snapshot` or `restore`. These commands read or replace the whole tree, and bypass
 /// the ACLs of its znodes. Returns the recorder that writes the command's audit records.
 ///
-/// If the command's `admin.*.enabled` setting is `true`, a client with all permissions on `/` may run it. Unlike
-/// Apache, this check does not count permissions granted to `world:anyone`. By default, `/` grants all permissions to
-/// `world:anyone`, so Apache accepts any password until that ACL is changed.
+/// If the command's `admin.*.enabled` setting is `true`, a client with all permissions on `/` may run it. This check
+/// ignores permissions granted to `world:anyone`, because by default `/` grants all permissions to everyone. Apache
+/// counts those permissions, so with the default ACL it accepts any password.
 pub(super) async fn authorize(
     context: &Context,
     peer: &Peer,
@@ -68,9 +68,11 @@ pub(super) async fn authorize(
 
 /// Reads `Authorization: SCHEME [CREDENTIALS]`. The schemes are ZooKeeper's, not those of HTTP.
 ///
-/// The schemes `ip` and `x509` identify the connection and need no secret. Both are rejected for a request from a
-/// proxy, because all users of the proxy would get the proxy's identity. `ip` is also rejected if the `Host` header
-/// does not name this server. Such a request may come from an attacker's web page that uses DNS rebinding.
+/// The schemes `ip` and `x509` use the connection's address or certificate, so the header needs no secret. Both are
+/// rejected if the request came through a proxy, because all users of the proxy would share its identity.
+///
+/// `ip` is also rejected if the `Host` header does not name this server. Such a request may come from an attacker's web
+/// page that uses DNS rebinding.
 fn identities(context: &Context, headers: &HeaderMap, peer: &Peer) -> reply::Result<Vec<Id<'static>>> {
     let header = headers.get(AUTHORIZATION).ok_or(Refusal::NoCredentials)?;
     let words: Vec<_> = header.as_bytes().split(|&byte| byte == b' ').collect();

@@ -62,8 +62,8 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, name: &str, req
 async fn run(context: &Arc<Context>, peer: &Peer, command: Command, request: Request) -> reply::Result {
     if matches!(command, Command::Snapshot | Command::Restore) {
         let has_credentials = request.headers().contains_key(AUTHORIZATION);
-        // Apache sends "not serving" with status 200, which would make a backup script save the error as a snapshot.
-        // Send 503 instead.
+        // Report "not serving" with status 503, although Apache uses 200. With status 200, a backup script would save
+        // the error message as if it were a snapshot.
         let adjust = |refusal| match refusal {
             Refusal::NotServing if has_credentials => Refusal::CannotTransfer,
             refusal => refusal,

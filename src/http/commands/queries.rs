@@ -79,8 +79,8 @@ fn body(context: &Context, command: Command, observation: Observation) -> String
     })
 }
 
-/// Adds the sizes of the data and log directories. The status that is collected for `srvr` or `stat` lacks them,
-/// because those four-letter commands do not print them.
+/// Adds the sizes of the data and log directories to `status`. The admin commands reuse the status that the server
+/// collects for `srvr` or `stat`. That status lacks the sizes, because those four-letter commands do not print them.
 fn measure_folders(status: &mut Status) {
     status.data_dir_bytes = process::folder_bytes(status.about.conf.data_dir.as_ref());
     status.log_dir_bytes = process::folder_bytes(status.about.conf.data_log_dir.as_ref());

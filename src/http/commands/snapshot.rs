@@ -88,8 +88,8 @@ fn failed(context: &Context, error: &io::Error) -> Response {
 
 fn stream(backup: Backup, size: u64, permit: Permit) -> Response {
     let (sender, slices) = mpsc::channel(SLICES_MAX);
-    // `backup.write` blocks while the client is not reading, but not forever: the idle timeout eventually closes the
-    // connection. A closed connection is the only reason why this call can fail.
+    // `backup.write` blocks while the client is not reading. It cannot block forever, because the idle timeout
+    // eventually closes the connection. The call fails only if the connection is closed, so its error can be ignored.
     spawn_blocking(move || backup.write(&mut Upstream(sender)).is_ok());
     let body = Download { slices, left: size, _permit: permit };
     Response::new(Body::Stream(body.boxed_unsync())).with_header(CONTENT_TYPE, "application/octet-stream")

@@ -30,9 +30,8 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(20);
 const PAUSE_FACTOR: u32 = 10;
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The four-letter command that the console runs when it needs only the tree. Any command would work, because the
-/// status collected for a command always includes the current tree. `gtmk` is cheap, because it needs no status from
-/// the shards.
+/// The console runs this four-letter command to get the current tree. The server collects a status for every command,
+/// and that status always includes the tree. `gtmk` is a cheap choice, because it does not query the shards.
 pub(super) const TREE_ONLY: Word = Word::Gtmk;
 
 /// One row of the session list. It shows a session with its connection, a session without a connection to this server,

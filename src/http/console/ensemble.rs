@@ -131,8 +131,8 @@ impl Evidence<'_> {
             state.report.role = Role::Syncing;
         }
         if matches!(state.report.role, Role::Follower | Role::Observer) {
-            // The lag is `committed` minus the member's zxid. `committed` was read first, so a write between the two
-            // reads cannot make the lag look larger.
+            // The lag is `committed` minus the member's zxid. `committed` was read before the member reported its zxid.
+            // A write in between can only raise the member's zxid, so it cannot inflate the lag.
             let zxid = state.report.zxid.filter(|zxid| zxid.epoch() >= committed.epoch() && committed != Zxid::ZERO);
             let behind = zxid.map(|zxid| u64::try_from(committed.0.saturating_sub(zxid.0)).unwrap_or(0));
             state.lag = state.lag.or(behind);

@@ -28,7 +28,8 @@ pub(super) struct Sample {
     pub(super) at: Instant,
     pub(super) wall: WallTime,
     pub(super) reading: Reading,
-    /// The space on the file system of the log or of the snapshots, whichever has less free space.
+    /// The disk space of one file system. The log and the snapshots may be on different file systems. In that case,
+    /// this describes the one with less free space.
     pub(super) disk: Option<Space>,
 }
 
@@ -37,8 +38,8 @@ pub(super) struct Sample {
 pub(super) enum Range {
     /// The last minute, with one point per sample.
     Live,
-    /// Five minutes, with one point per five seconds. The server takes a sample that often even while no page is open,
-    /// so this range always has the same resolution.
+    /// The last five minutes, with a data point every five seconds. The server samples every five seconds even while no
+    /// page is open, so the points are always evenly spaced.
     Minutes,
     /// One hour, with one data point about every ten seconds.
     Hour,
@@ -68,8 +69,7 @@ impl Range {
 /// Each point takes at most 2 KiB.
 #[derive(Default)]
 struct Track {
-    /// The sample at which the interval of the next point starts. Each point describes the interval between two
-    /// samples.
+    /// The sample with which the next data point starts. Each data point covers the time between two samples.
     baseline: Option<Arc<Sample>>,
     points: VecDeque<(Instant, Box<str>)>,
 }

@@ -40,8 +40,9 @@ struct Login {
 /// The active logins, and the state of the rate limit on login attempts.
 pub(super) struct Logins {
     open: Vec<Login>,
-    /// For each rate limit bucket, the time at which its earlier login attempts no longer count against the limit. From
-    /// then on, the bucket's addresses may again make `ATTEMPT_BURST` attempts in a row.
+    /// The time at which each rate limit bucket has fully recovered from earlier login attempts. Each allowed attempt
+    /// moves this time further into the future. Once the time has passed, the bucket allows `ATTEMPT_BURST` attempts in
+    /// a row again.
     recovered: [Instant; BUCKETS],
     /// A random salt for hashing client addresses. It keeps an attacker from picking an address that shares a victim's
     /// bucket.

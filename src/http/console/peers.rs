@@ -23,9 +23,8 @@ const PROBE_PERIOD: Duration = Duration::from_millis(1800);
 /// The result of a probe is ignored once it is older than this.
 const RESULT_AGE_MAX: Duration = Duration::from_secs(15);
 
-/// The console tests a member's election port by connecting to it. If the port is open, the console waits this long
-/// before the next test. The member logs each test as a connection that sent no vote, so frequent tests would clutter
-/// its log.
+/// How long the console waits before it tests a member's open election port again. Each test opens a connection and
+/// sends no vote. The member logs every such connection, so frequent tests would clutter its log.
 const KNOCK_PERIOD: Duration = Duration::from_secs(30);
 
 /// The ports of this server. Other members probably use the same ones.
@@ -40,9 +39,9 @@ pub(super) struct OwnPorts {
 pub(super) struct Target {
     pub(super) admin: Option<HostPort>,
     pub(super) client: Option<HostPort>,
-    /// The member's election port. If the other ports give no report, the console connects to this one to see whether
-    /// the member is running. It is `None` if this server already has an election connection to the member, which makes
-    /// that test unnecessary.
+    /// The member's election port, used only to test whether the member is running. The console connects to it when
+    /// neither the admin port nor the client port returns a report. The field is `None` if this server already has an
+    /// election connection to the member, so no test is needed.
     pub(super) election: Option<HostPort>,
 }
 
@@ -78,8 +77,8 @@ fn shares_host(id: ServerId, host: &HostPort, all: &Membership) -> bool {
 pub(super) enum Finding {
     /// The member's own report, and the port that sent it.
     Answered(Box<Report>, Endpoint),
-    /// The probe failed at this address. Either the member's client port accepted a connection but did not respond, or
-    /// the connection to its election port failed.
+    /// The probe could not reach the member at this address. There are two cases. Either the client port accepted a
+    /// connection but did not respond, or the probe could not connect to the election port.
     Missed(Miss, HostPort),
     /// The member's election port accepted a connection at this time.
     Listens(Instant),

@@ -5,9 +5,11 @@
 //!  Begun ──any message──▶ Challenged ──response──▶ Over (the client is accepted with rspauth, or rejected)
 //! ```
 //!
-//! This is a pure state machine: the caller supplies the nonce. A client gets one attempt, and later messages are
-//! rejected whether or not it succeeded. The identity is always the user whose password was verified. An `authzid` (a
-//! request to act as another user) is part of the digest but has no other effect.
+//! The state machine is deterministic, so the caller must supply the random nonce. A client gets only one attempt.
+//! After that attempt, whether it succeeded or failed, all further messages are rejected.
+//!
+//! The client's identity is always the user whose password was verified. A client may ask to act as another user by
+//! sending an `authzid`. That value is included in the digest, but is otherwise ignored.
 
 use std::collections::BTreeMap;
 use std::fmt;

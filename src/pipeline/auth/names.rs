@@ -1,5 +1,6 @@
-//! Validation of ACL ids for the `sasl` and `x509` schemes: Kerberos principals (Apache's `KerberosName`) and
-//! distinguished names (the constructor of Java's `X500Principal`).
+//! Validates ACL ids for the `sasl` and `x509` schemes. A `sasl` id is a Kerberos principal, and follows the rules of
+//! Apache's `KerberosName`. An `x509` id is a distinguished name, and follows the rules of Java's `X500Principal`
+//! constructor.
 
 /// Whether `id` is a valid SASL id: a Kerberos principal (`name[/host]@realm`), or any name without `@`.
 pub(super) fn is_principal(id: &str) -> bool {

@@ -53,9 +53,9 @@ struct Counts {
     only_forwarded: usize,
 }
 
-/// Two servers that receive the same requests in different ways. `bench` treats each request as coming from its own
-/// client. `leader` treats it as forwarded by a learner. Each server has a follower (`of_bench`, `of_leader`) that
-/// applies the server's log records.
+/// Two servers, `bench` and `leader`, that receive the same requests by different routes. `bench` receives each request
+/// directly from a client. `leader` receives it as a request that a learner has forwarded. Each server has a follower
+/// that applies its log records: `of_bench` and `of_leader`.
 struct Servers {
     bench: Bench,
     leader: Pipeline,

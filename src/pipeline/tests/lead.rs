@@ -122,9 +122,11 @@ fn learners_choose_the_ids_of_their_sessions() {
     assert_eq!(bench.pipeline.revalidate(MONO, chosen, 9000, LINK), Err(SessionError::Unknown), "session closed");
 }
 
-/// A session's owner must be a real connection, because the owner is notified when the session ends. In this test, a
-/// learner forwards a second `createSession` for a session that has moved to another server. The leader marks such a
-/// request with the placeholder owner `MOVED`. That placeholder must not replace the session's real owner.
+/// The placeholder `MOVED` must never become a session's owner. The owner is notified when the session ends, so it must
+/// be a real connection.
+///
+/// The leader sets the owner of a queued request to `MOVED` when the request's session moves to another server. In this
+/// test, that request is a second `createSession` for an existing session. The session must keep its real owner.
 #[test]
 fn a_moved_session_always_has_a_connection() {
     let mut bench = led(Options::default());
@@ -335,7 +337,7 @@ fn a_leader_that_steps_down_keeps_logged_transactions() {
     assert_eq!(bench.pipeline.sessions().owner(other), None);
     assert_eq!(bench.pipeline.sessions().timeout_ms(session), None);
     // A leader begins epoch 9 and steps down without creating a transaction. The pipeline's zxid must then go back to
-    // that of the last transaction. A zxid in the unused epoch 9 could be higher than the next leader's zxid.
+    // that of the last transaction. If it stayed in epoch 9, it could be higher than the next leader's zxid.
     bench.pipeline.begin_epoch(Epoch(9), MONO);
     bench.pipeline.step_down(MONO);
     assert_eq!(bench.pipeline.zxid(), last);

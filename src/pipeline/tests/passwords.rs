@@ -9,7 +9,8 @@ const MONO: Instant = Instant(0);
 const LINK: Owner = Owner::learner(3);
 const SECRET: Secret = [5; 16];
 
-/// Creates a test bench with session keys enabled. Its first session was created before they were enabled.
+/// Creates a test bench and then enables session keys. The bench already has one session at that point, which was
+/// created without a key.
 fn keyed() -> Bench {
     let mut bench = Bench::new();
     bench.pipeline.use_session_keys(SECRET);
@@ -105,7 +106,9 @@ fn members_use_the_leaders_key_and_withdraw_it_together() {
     }
 
     let (_, record) = logged(&mut leader, |pipeline, sink| pipeline.withdraw_key(NOW, sink));
-    // An Apache leader would forward this record without the key at its end. Truncate the record to imitate that.
+    // The record says that the leader has stopped using the key for session passwords. It ends with a copy of that key,
+    // which an Apache leader would drop when it forwards the record. To imitate that, `late` receives a truncated
+    // record.
     let mut late = member(3, SECRET);
     assert!(!follow(&mut late, &record[..36]), "this member never had the key");
     assert!(follow(&mut learner, &record));

@@ -367,9 +367,9 @@ fn a_request_whose_long_watch_is_refused_fails() {
     let add = bench.send(OpCode::ADD_WATCH, |out| PathKindRequest { path: long(19).into(), kind: 1 }.encode(out));
     assert_eq!(add.err(), ErrorCode::BAD_ARGUMENTS);
 
-    // The total size of a client's long watch paths is limited. After a reconnect, the server does not restore a
-    // one-shot watch that would exceed this limit, but fires it at once. The client then repeats its read to set the
-    // watch again, and that read fails with `BAD_ARGUMENTS`.
+    // A client's long watch paths have a limit on their total size. When the client reconnects, restoring a one-shot
+    // watch may exceed this limit. The server then fires that watch at once instead of restoring it. The client repeats
+    // its read to set the watch again, and that read fails with `BAD_ARGUMENTS`.
     let seen = bench.pipeline.zxid();
     let request = |persistent: Vec<Cow<'static, str>>| SetWatchesRequest {
         relative_zxid: seen,

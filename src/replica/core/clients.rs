@@ -50,7 +50,8 @@ pub(crate) fn reply_reopened(core: &mut Core, connection: ConnectionId, session:
 }
 
 /// Notes that a client is active, which keeps its session alive. If the session has ended or moved, this function
-/// closes the connection. A client that stayed connected would believe that it still has its ephemerals.
+/// closes the connection. Otherwise the client would stay connected, and would believe that it still owns the session's
+/// ephemerals.
 ///
 /// The connection of an ended session stays open if `stays_open` returns true. The caller uses this, for example, while
 /// the client's `closeSession` is unanswered.

@@ -1,8 +1,10 @@
 //! The part of the replica that every server has, whatever its role.
 //!
-//! A write moves through it in three steps. The pipeline adds its record and response to the open batch
-//! (`open_batch`). [`Core::launch`] hands the batch to the log and moves it to the commit queue (`commit_queue`).
-//! [`Core::publish_ready`] releases committed batches to the shards. The role decides when each step happens.
+//! A write takes three steps here. First, the pipeline adds the write's record and response to the open batch
+//! (`open_batch`). Then [`Core::launch`] hands the batch to the log and moves it to the commit queue (`commit_queue`).
+//! Finally, [`Core::publish_ready`] releases the committed batch to the shards.
+//!
+//! The server's role decides when each step happens.
 
 pub(super) mod clients;
 mod commit_queue;

@@ -16,8 +16,8 @@ impl Moments {
         }
     }
 
-    /// Returns one pair per arrival time: the time elapsed until `now`, and the number of requests or records that
-    /// arrived then.
+    /// Returns an `(age, count)` pair for each distinct arrival time. `age` is the time from the arrival until `now`.
+    /// `count` is the number of requests or records that arrived at that time.
     pub(super) fn ages(&self, now: Instant) -> impl Iterator<Item = (Duration, u64)> {
         self.0.iter().map(move |(at, count)| (now.since(*at), *count))
     }

@@ -2,15 +2,15 @@
 //! each limit, the actual threshold is a random value between half the limit and the full limit. This keeps members
 //! from all writing a snapshot at once (Apache's `SyncRequestProcessor.shouldSnapshot`).
 //!
-//! The limit on log bytes also depends on the size of the last snapshot ([`LOG_PER_SNAPSHOT`]). Apache's default limit
-//! of 4 GiB is too high for a small tree. With that limit and clients that keep writing 1 MB values, startup would
-//! replay gigabytes of log to rebuild the small tree.
+//! The limit on log bytes is lower if the last snapshot was small ([`LOG_PER_SNAPSHOT`]). This keeps startup fast.
+//! Suppose that the tree is small, but clients keep overwriting 1 MB values. With Apache's default limit of 4 GiB,
+//! startup would replay gigabytes of log to rebuild that small tree.
 
 /// The limit for log growth between two snapshots, as a multiple of the last snapshot's size.
 const LOG_PER_SNAPSHOT: u64 = 2;
-/// `LOG_PER_SNAPSHOT` never lowers the limit for log growth below this many bytes. Otherwise the server would write
-/// snapshots of a small tree very often. A snapshot is triggered at a random point between half the limit and the full
-/// limit.
+/// The minimum for the limit that is computed from `LOG_PER_SNAPSHOT`, in bytes. Without this minimum, a small tree
+/// would get a very low limit, and the server would write snapshots very often. A snapshot can become due after only
+/// half this many bytes, because the actual threshold is random.
 const LOG_BYTES_MIN: u64 = 256 << 20;
 
 /// Decides when a snapshot is due, based on the number of transactions and bytes logged since the last snapshot.

@@ -1,6 +1,8 @@
-//! Tracks a snapshot through its stages. When a snapshot is due, the next batch that is sent to the log *claims* it.
-//! This means that the snapshot will save that batch's version of the tree. The snapshot is written once the batch is
-//! committed and durable in the local log. Only one snapshot runs at a time.
+//! Tracks a snapshot from the time it is due until it is written. A snapshot saves the tree as it is after one batch.
+//! That batch is the next one sent to the log after the snapshot becomes due. This module says that the batch *claims*
+//! the snapshot.
+//!
+//! The snapshot is written once that batch is committed and durable in the local log. Only one snapshot runs at a time.
 
 use super::snapshot_trigger::SnapshotTrigger;
 use crate::ids::{SessionId, Zxid};
@@ -13,8 +15,8 @@ pub(super) type SessionList = Vec<(SessionId, i32)>;
 /// Decides when to write a snapshot, and tracks it until it is written.
 pub(crate) struct Snapshots {
     trigger: SnapshotTrigger,
-    /// Whether a snapshot is in progress. Set when a batch is chosen for the snapshot, and cleared when the storage has
-    /// written or canceled the snapshot.
+    /// Whether a snapshot is in progress. The flag is set as soon as the replica decides to take a snapshot after some
+    /// batch. It is cleared when the storage has written the snapshot, or when the snapshot is canceled.
     is_running: bool,
     /// A snapshot that is delayed until the log is durable up to the snapshot's zxid.
     waiting: Option<(Version, SessionList)>,
@@ -61,12 +63,13 @@ impl Snapshots {
         self.trigger.written(len);
     }
 
-    /// Abandons a snapshot that was requested but is not being written yet, and makes the next snapshot due at once.
-    /// Such an unstarted snapshot already counts as running. If it were kept, it would block all later snapshots.
+    /// Cancels a snapshot that was requested but is not being written yet, and makes the next snapshot due at once.
+    /// `is_running` is set as soon as a snapshot is requested. If the snapshot never started, that flag would stay set
+    /// and block all later snapshots.
     ///
-    /// Pass `is_uncommitted = true` if a snapshot still waits for its batch to commit, because this struct cannot see
-    /// the batches. After the commit, the snapshot stays in `waiting` until the log is durable. This function checks
-    /// `waiting` itself.
+    /// An unstarted snapshot waits first for its batch to commit, and then for the log to become durable. This struct
+    /// sees only the second stage, in `waiting`. So the caller must set `is_uncommitted` if a snapshot is still in the
+    /// first stage.
     pub(super) fn abandon_unstarted(&mut self, is_uncommitted: bool) {
         if self.waiting.take().is_some() || is_uncommitted {
             self.is_running = false;

@@ -22,8 +22,8 @@ use crate::storage::log::Batch;
 use crate::time::Instant;
 use crate::tree::Version;
 
-/// The record length that is used to test whether the log is full. The log is full when such a record no longer fits.
-/// The space that is reserved for sessions does not count as free in this test.
+/// The log counts as full when it has no space left for a record of this many bytes. Space that is reserved for session
+/// transactions does not count as free.
 const SMALL_RECORD_LEN: usize = 4096;
 
 /// The state that every server has, and the queue of actions for the caller.
@@ -169,9 +169,9 @@ impl Core {
         self.room.fits(self.open.cost_with(record_len) + reserve)
     }
 
-    /// Starts refusing writes once a full disk leaves the log no space for them. Even on a full disk, the log can still
-    /// fill the space that it has already allocated. That space counts as used up when even a small write would not
-    /// fit. It also counts as used up when records are already waiting for space (`has_backlog`).
+    /// Starts refusing writes if the disk is full and the log has used up its preallocated space. A full disk alone is
+    /// not enough, because the log can still fill that space. The space counts as used up when even a small write would
+    /// not fit. It also counts as used up when records are already waiting for space (`has_backlog`).
     pub(crate) fn refuse_writes_if_full(&mut self, has_backlog: bool) {
         if self.room.is_disk_full() && (has_backlog || !self.has_room_for(SMALL_RECORD_LEN, SESSION_RESERVE_BYTES)) {
             self.room.mark_exhausted();
@@ -197,9 +197,9 @@ impl Core {
     /// Prepares the open batch for a connection's next write. `after_read` is true if the client sent reads between its
     /// previous write and this one.
     ///
-    /// Those reads must see the previous write, but not this one. Reads see the tree only as it is at the end of a
-    /// segment, so the two writes need different segments. If the current segment holds the previous write, this
-    /// function ends that segment with a tree version of its own.
+    /// Those reads must see the previous write, but not this one. A batch is divided into segments, and reads can see
+    /// only the tree version at the end of a segment. The two writes must therefore be in different segments. So this
+    /// function ends the current segment if that segment holds the previous write.
     pub(crate) fn begin_write(&mut self, connection: ConnectionId, after_read: bool) {
         if after_read && self.open.segment_has_write_of(connection) {
             let version = self.cut_segment_version();
@@ -229,8 +229,9 @@ impl Core {
         if let Some(log) = log {
             self.append(log, batch.records);
         }
-        // Check whether a snapshot is due, even if the batch has no log records. A learner's batches never have any,
-        // and without snapshots the learner's log would grow forever.
+        // Check whether a snapshot is due, even if the batch has no log records. A learner's batches never contain any,
+        // because its records reach the log separately. If such batches were skipped here, a learner would never take a
+        // snapshot, and its log would grow forever.
         //
         // Take the snapshot only if the batch has the newest tree version. The snapshot includes the current session
         // list, so its tree must be current too.
@@ -274,8 +275,8 @@ impl Core {
     /// Marks the batches up to `through` as committed. On a standalone server, this means that they are durable on its
     /// own disk. In an ensemble, they are durable on a quorum.
     ///
-    /// Calls `each` for every newly committed batch. The arguments say when the batch's records were created and when
-    /// the batch was handed to the log.
+    /// Calls `each` for every newly committed batch. `each` receives the meter, the creation times of the batch's
+    /// records, and the time when the log got the batch.
     pub(crate) fn commit(&mut self, through: Zxid, mut each: impl FnMut(&mut Meter, &Moments, Instant)) {
         self.queue.commit(through, |made, launched| each(&mut self.meter, made, launched));
     }
@@ -287,8 +288,9 @@ impl Core {
         }
     }
 
-    /// Releases the committed batches that contain the response to a reconfiguration, so that they can be published.
-    /// Such batches are held back until the new configuration is saved. Returns whether any batch was released.
+    /// Allows the committed batches that contain the response to a reconfiguration to be published. Such batches must
+    /// wait until the new configuration is saved, so call this function after the save. Returns whether any batch was
+    /// waiting.
     pub(crate) fn release_configuration(&mut self) -> bool {
         self.queue.release_configuration()
     }
@@ -361,7 +363,8 @@ impl Core {
         self.queue.clear();
     }
 
-    /// Drops the batches that the leader or learner has not published, and prepares the pipeline for the next role.
+    /// Ends this server's role as a leader or learner. Drops all unpublished batches, and prepares the pipeline for the
+    /// next role.
     pub(crate) fn end_role(&mut self) {
         self.snapshots.abandon_unstarted(self.queue.has_snapshot());
         self.drop_batches();

@@ -1,8 +1,8 @@
 //! Tracks a member's ensemble configurations and whether they have been saved to disk.
 //!
-//! A member has a committed configuration, and perhaps a newer proposed one. [`Action::Configure`] saves both before the member sends
-//! anything that depends on them: an acknowledgement, a vote, or the answer to the client that asked for the reconfiguration. A member that
-//! cannot save them leaves the quorum.
+//! A member must save its configurations before it sends any message that depends on them. Such messages are
+//! acknowledgments, votes and the response to a `reconfig` request. [`Action::Configure`] saves the committed
+//! configuration, and also the newer proposed one if it exists. If the save fails, the member leaves the quorum.
 
 use std::sync::Arc;
 

@@ -33,8 +33,8 @@ enum Work {
 /// Whether a completed disk operation was requested in the member's latest role or in an earlier one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Requester {
-    /// No election has ended since the member requested the operation. So if the member is now a leader or a follower,
-    /// the result belongs to its current role.
+    /// The member requested the operation after the end of the most recent election. If the member is now leading or
+    /// following, it therefore requested the operation in that same role.
     LatestRole,
     EarlierRole,
 }

@@ -1,17 +1,19 @@
-//! Handles a member that may have lost acknowledged writes. A member is suspected of such a loss if it has no data. It
-//! remains suspect after it joins the ensemble, until it has fully caught up with the leader.
+//! Handles a member that may have lost acknowledged writes. The suspicion arises when the member has no data. Joining
+//! the ensemble does not end the suspicion: the member must first catch up fully with the leader.
 //!
-//! A member without data may be new, or may have lost its disk. To find out, it collects the other servers' votes
-//! before it votes itself ([`Election::listen`](crate::election::Election::listen)). If the ensemble has data, the
-//! member saves a mark that its history is *in doubt*, and then joins.
+//! A member without data may be new, or may have lost its disk. It therefore collects the other servers' votes before
+//! it votes itself ([`Election::listen`](crate::election::Election::listen)). If those votes show that the ensemble has
+//! data, the member must assume that it has lost writes. It saves an *in doubt* mark on its disk, and then joins.
 //!
 //! While the mark is set, the member's acknowledgments of proposals count as usual. But the member does not count
 //! towards the quorum that elects a leader or establishes an epoch.
 //!
 //! The member removes the mark when everything that the leader sent before UPTODATE is durable. The member then has
-//! every write that it may have acknowledged before the disk loss. These writes include the uncommitted proposals of
-//! the current epoch, which the leader sends again before UPTODATE. The member needs those proposals because the leader
-//! may still count the acknowledgments that the member sent before the loss.
+//! every write that it may have acknowledged before the disk loss.
+//!
+//! The committed writes alone would not be enough. The member may have acknowledged a proposal that is still
+//! uncommitted, and the leader may still count that acknowledgment. The member gets such proposals back, because the
+//! leader resends the current epoch's uncommitted proposals before UPTODATE.
 
 use super::context::Context;
 use super::options::MemberOptions;
@@ -60,9 +62,9 @@ pub(super) fn update_mark_after_election(cx: &mut Context<'_>, outcome: &Outcome
     }
 }
 
-/// Saves the in-doubt mark when a member without data learns that the ensemble has data. The mark preserves that
-/// knowledge across a restart. Without it, the restarted member could elect another empty member while the members with
-/// data are down (seed 101098 of the simulator).
+/// Saves the in-doubt mark when this member has no data and learns that the ensemble has some. The mark makes the
+/// member remember this after a restart. Suppose that it restarted without the mark while all members with data were
+/// down. It could then elect another empty member as leader (seed 101098 of the simulator).
 pub(super) fn mark_if_others_have_history(cx: &mut Context<'_>) {
     if cx.election.has_heard_history() && !cx.disk.epochs_to_be().in_doubt {
         save_mark(cx, true);

@@ -94,9 +94,9 @@ fn handle_configured(role: &mut Role, cx: &mut Context<'_>) -> Step {
     }
 }
 
-/// Handles a failure to save the committed and proposed configurations. This member must not send anything that depends
-/// on them, so it leaves the quorum. It votes again only after a save has succeeded. The other members continue without
-/// it.
+/// Leaves the quorum, because this member could not save its committed and proposed configurations to disk. The member
+/// must not send any message that depends on an unsaved configuration. It votes again only after a save has succeeded.
+/// Meanwhile, the other members continue without it.
 fn handle_configure_failed(role: &mut Role, cx: &mut Context<'_>) -> Step {
     cx.configurations.complete_save(false);
     cx.abstain();
@@ -157,8 +157,9 @@ fn handle_installed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
 /// member reloads its old state from disk.
 fn handle_install_failed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
     if cx.disk.complete_install(zxid) == Requester::LatestRole && role.has_leader() {
-        // Sit out the next election, because this server cannot synchronize with any leader. Otherwise each new leader
-        // would win with this server's vote, and then time out waiting for it (seed 757670 of the simulator).
+        // Sit out the next election, because this server lacks the disk space to synchronize with any leader. Otherwise
+        // a leader could win with this server's vote, and then time out while waiting for this server to synchronize.
+        // The same would happen to every new leader (seed 757670 of the simulator).
         cx.abstain();
         transitions::step_down(role, cx, StepDown::because("no disk space for the leader's snapshot"));
     }

@@ -1,8 +1,8 @@
 //! Decides when a member with a full disk steps down as leader or sits out elections, so that a member with free space
 //! can be elected.
 //!
-//! The leader must step down by itself, because no timeout would remove it. Although it stops proposing writes, it
-//! keeps serving reads, pings and sessions. The leader steps down only if its followers can form a quorum without it.
+//! No timeout would remove such a leader. It stops proposing writes, but it still serves reads, sends pings and keeps
+//! sessions alive. So it has to step down by itself. It does so only if its followers can form a quorum without it.
 //!
 //! A voter with a full disk *abstains* (sits out elections) for a while after it stops leading or following. Otherwise
 //! it would often win the election, because it has the newest history or the highest id. It could also help to elect a
@@ -22,13 +22,13 @@ const PATIENCE_TICKS: u32 = 2;
 const PATIENCE_FACTOR: u32 = 4;
 const PATIENCE_TICKS_MAX: u32 = 512;
 
-/// How many ticks a member sits out elections the first time that it abstains. This is long enough for the other
-/// members to finish the election. If they need this member's vote, they are delayed only briefly. Each further
+/// The length of a member's first abstention (sitting out elections), in ticks. It gives the other members enough time
+/// to elect a leader. It is also short enough to delay them only briefly if they need this member's vote. Each further
 /// abstention is twice as long, until the member serves clients again.
 ///
-/// The doubling stops at twice `initLimit`, because a longer abstention could delay the ensemble more than voting
-/// would. Suppose that the member votes, but then cannot join the elected leader. That leader waits for the member for
-/// at most twice `initLimit`.
+/// The doubling stops at twice `initLimit`. A member abstains so that it does not help to elect a leader that it then
+/// cannot join. Such a leader would wait for the member for at most twice `initLimit`. A longer abstention could
+/// therefore delay the ensemble more than voting would.
 const ABSTENTION_TICKS: u32 = 2;
 /// Minimum time to sit out an election, as a multiple of `finalizeWait`. Without this minimum, a short `tickTime` would
 /// let the member return while the election is still running. The member would then win if it has the highest id (seed
@@ -63,9 +63,10 @@ impl FullDisk {
             self.since.get_or_insert(now);
         } else if self.since.take().is_some() {
             self.step_downs = 0;
-            // The log has space again. Rejoin elections early only if the full log was the sole reason to sit them out.
-            // If there was a different reason, the log may report free space that it does not have. That happens, for
-            // example, when the log is reopened after a failed snapshot installation (seed 875896 of the simulator).
+            // The log has space again. If the server abstains only because its log was full, it may now rejoin
+            // elections. An abstention for any other reason must run to its end, because the reported free space may be
+            // wrong. For example, a log can report too much space when it is reopened after a failed snapshot
+            // installation (seed 875896 of the simulator).
             if std::mem::take(&mut self.is_for_log) {
                 self.abstains_until = None;
             }

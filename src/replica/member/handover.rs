@@ -13,8 +13,9 @@ pub(crate) struct Handover {
     /// Whether this server requests a snapshot the next time it tries to follow a leader. The flag is set when the
     /// leader's records do not match the local history.
     wants_snapshot: bool,
-    /// While leading, this server may learn that another member has already accepted an epoch from a different leader.
-    /// This field holds the highest such epoch. The next time this server leads, it must choose a higher one.
+    /// The highest epoch that a member has accepted from another leader, as far as this server learned while leading.
+    /// That member cannot join a leader with a lower epoch. So the next time this server leads, it must choose an epoch
+    /// above this value.
     promised_beyond: Epoch,
     /// The leader that this member has voted for last.
     voted_for: Option<ServerId>,
@@ -45,7 +46,8 @@ impl Handover {
         std::mem::take(&mut self.wants_snapshot)
     }
 
-    /// The next time this server leads, it must choose an epoch that is higher than the returned epoch.
+    /// Returns the highest epoch that another member is known to have promised to a different leader. The next time
+    /// this server leads, it must choose a higher epoch.
     pub(super) const fn promised_beyond(&self) -> Epoch {
         self.promised_beyond
     }
@@ -57,8 +59,8 @@ impl Handover {
     /// Remembers whether this member has voted for the winner of an election.
     pub(super) fn note_outcome(&mut self, outcome: &Outcome, my_id: ServerId) {
         let has_voted = outcome.supporters.contains(&my_id) && outcome.reported_epoch == Epoch(0);
-        // An outcome has no supporters if the learner only reconnects to its leader to request a snapshot. The learner
-        // does not vote again in that case, so keep its earlier vote for that leader.
+        // A learner may reconnect to its leader just to request a snapshot. No new vote takes place, so the outcome
+        // lists no supporters. In that case, the learner's earlier vote for this leader still stands.
         let has_returned = outcome.supporters.is_empty() && self.has_voted_for(outcome.leader);
         self.voted_for = (has_voted || has_returned).then_some(outcome.leader);
     }

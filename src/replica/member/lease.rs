@@ -1,9 +1,12 @@
 //! The lease: the deadline until which shards may answer clients without asking the replica.
 //!
-//! Every member has a lease, which its leader or its quorum renews with each ping. A member may be partitioned or
-//! suspended (by SIGSTOP, or while its virtual machine migrates). Meanwhile it may be replaced, and its clients'
-//! sessions may expire. Each shard therefore checks the lease by its own clock. Once the lease has expired, the shard
-//! holds back its answers until the lease is renewed or the member steps down.
+//! The lease keeps an isolated member from giving outdated answers. A member may be cut off by a partition, or
+//! suspended by SIGSTOP or a virtual machine migration. Meanwhile, the ensemble may elect a new leader and expire the
+//! sessions of that member's clients.
+//!
+//! So every member has a lease, which its leader or its quorum renews with each ping. Each shard checks the lease by
+//! its own clock. Once the lease has expired, the shard holds back its answers until the lease is renewed or the member
+//! steps down.
 
 use std::time::Duration;
 
@@ -24,8 +27,8 @@ pub(crate) struct Lease {
 /// A gap is a period of more than one tick in which this member has no lease. Its shards do not answer clients during
 /// that time.
 ///
-/// Shorter periods do not count, because they cannot make a session expire. They only delay responses, and a client
-/// counts as active while it waits for a response.
+/// A shorter period without a lease is not a gap, because it cannot make a session expire. It only delays responses,
+/// and the server treats a client that waits for a response as active.
 pub(super) enum Gap {
     None,
     Open,
@@ -44,9 +47,9 @@ impl Lease {
 
     /// Stores the lease that the current role has confirmed. Called at the end of each turn.
     ///
-    /// The lease is not extended while `is_held_back` returns true. In that case, some committed transactions have not
-    /// reached the shards, because a configuration is still being saved. Those transactions may close sessions. A
-    /// longer lease would let the shards keep serving the closed sessions.
+    /// The lease is not extended while committed transactions are held back from the shards, which `is_held_back`
+    /// reports. Transactions are held back while a configuration is being saved. Some of them may close sessions, and
+    /// the shards do not know that yet. A longer lease would let the shards keep serving those closed sessions.
     pub(super) fn update(&mut self, confirmed: Option<Instant>, is_held_back: impl FnOnce() -> bool) {
         let confirmed = confirmed.unwrap_or(Instant(0));
         if confirmed <= self.until || !is_held_back() {
@@ -57,11 +60,13 @@ impl Lease {
         }
     }
 
-    /// Tells the leader whether it is in a gap, which is a period without a lease. The leader calls this at each tick,
-    /// because it must not expire sessions during a gap. [`Gap::Closed`] is reported once per gap.
+    /// Returns whether the leader is in a gap, which is a period without a lease. The leader must not expire sessions
+    /// during a gap, so it calls this function at each tick. The first call after a gap has ended returns
+    /// [`Gap::Closed`].
     ///
-    /// After `syncLimit`, a gap is no longer reported as open. Otherwise, a quorum that is always too slow to renew the
-    /// lease would keep dead sessions alive forever.
+    /// Once a gap has lasted longer than `syncLimit` ticks, it is no longer reported as open. The leader then expires
+    /// sessions again. Otherwise, a quorum that is always too slow to renew the lease would keep dead sessions alive
+    /// forever.
     pub(super) fn track_gap(&mut self, now: Instant, options: &MemberOptions) -> Gap {
         if now <= self.until {
             return self.gap_start.take().map_or(Gap::None, |start| Gap::Closed(now.since(start)));

@@ -15,8 +15,8 @@ use crate::time::Instant;
 /// The minimum time that a member must be without a leader before it serves read-only clients, as in Apache.
 const READ_ONLY_PATIENCE_MIN: Duration = Duration::from_secs(2);
 
-/// After this many ticks in an election, a member that is still withholding its vote logs which voters it is waiting
-/// for.
+/// A member that is in doubt withholds its vote until other voters have answered. If it is still waiting after this
+/// many ticks, it logs which voters have not answered.
 const WAIT_TICKS: u32 = 5;
 
 /// The state of a member in an election.
@@ -28,9 +28,13 @@ pub(crate) struct Looking {
 }
 
 impl Looking {
-    /// Starts an election. If the previous role has already named the next leader (see `Handover`), accepts that leader
-    /// without an election. A member that may have lost acknowledged writes collects the other servers' votes before it
-    /// casts its own.
+    /// Starts an election. There are two special cases.
+    ///
+    /// This member may already know the next leader, for example from a reconfiguration (see `Handover`). It then
+    /// accepts that leader without an election.
+    ///
+    /// This member may also have lost acknowledged writes. It then collects the other servers' votes before it casts
+    /// its own.
     pub(super) fn start(cx: &mut Context<'_>) -> Self {
         let (now, log_end, epochs) = (cx.now(), cx.core.log_end(), cx.disk.epochs());
         assert_eq!(
@@ -39,9 +43,10 @@ impl Looking {
             "a voting member must have applied its whole log and logged every applied record"
         );
         cx.stats.count_election();
-        // Vote with at least the epoch of the last record in the log. This is safe, because this server has
-        // synchronized with the leader that created that record. If the vote had a lower epoch, a server with an older
-        // history could win. The winner would learn only later, from ACKEPOCH, that this server is ahead.
+        // The vote's epoch must be at least the epoch of the last record in the log. With a lower epoch, a server with
+        // an older history could win the election. That winner would learn only later, from ACKEPOCH, that this server
+        // is ahead. Raising the epoch is safe, because this server has synchronized with the leader that created the
+        // record.
         let current = epochs.current.max(log_end.epoch());
         if let Some(leader) = take_designated(cx) {
             cx.election.designate(leader, log_end, current);

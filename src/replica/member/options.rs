@@ -15,8 +15,8 @@ pub struct EnsembleOptions {
     pub my_id: ServerId,
     /// The active configuration at startup: all servers, including this one.
     pub membership: Arc<Membership>,
-    /// A newer configuration that had been proposed when the server stopped (Apache's `.dynamic.next`). It may already
-    /// be committed.
+    /// A newer configuration that was proposed before the server stopped (Apache's `.dynamic.next`). This server has
+    /// not seen its commit, but the ensemble may have committed it.
     pub last_seen: Option<Arc<Membership>>,
     /// Rules that every configuration must satisfy.
     pub change_rules: ChangeRules,
@@ -33,9 +33,9 @@ pub struct EnsembleOptions {
     /// `finalizeWait`, in milliseconds. Once a quorum agrees with this server's vote, the server waits this long in
     /// case a better vote arrives.
     pub finalize_wait_ms: u64,
-    /// `leader.maxTimeToWaitForEpoch`, in milliseconds. A new leader waits for a quorum before it chooses its epoch.
-    /// After waiting this long, it steps down as soon as it sees a voter start another election. With `None`, only the
-    /// other timeouts apply.
+    /// `leader.maxTimeToWaitForEpoch`, in milliseconds. A new leader needs a quorum before it can choose its epoch. If
+    /// it still has none after this time, it steps down as soon as a voter starts another election. With `None`, only
+    /// the other timeouts apply.
     pub epoch_wait_max_ms: Option<u64>,
     /// `readonlymode.enabled`: whether read-only clients are served without a leader.
     pub read_only_mode: bool,
@@ -43,9 +43,10 @@ pub struct EnsembleOptions {
     pub local_sessions: bool,
     /// `localSessionsUpgradingEnabled`: whether a local session becomes global when it creates an ephemeral znode.
     pub local_session_upgrading: bool,
-    /// `zoo.quorum.acceptUnknown`: whether servers outside the configuration may follow the leader. `reconfigEnabled`
-    /// alone also lets them follow, so that a reconfiguration can add them. In that case, however, the leader does not
-    /// trust what they report about their clients.
+    /// `zoo.quorum.acceptUnknown`: whether the leader accepts and trusts servers that are outside the configuration.
+    ///
+    /// If this is false, such servers can follow only when `reconfigEnabled` is set, so that a reconfiguration can add
+    /// them. The leader then does not trust what they report about their clients.
     pub accept_unknown: bool,
     /// `forceSnapshotSync`: whether a leader always sends a snapshot.
     pub force_snapshot_sync: bool,

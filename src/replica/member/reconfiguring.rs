@@ -30,9 +30,11 @@ pub(super) fn is_same_leader(leader: ServerId, before: &Membership, after: &Memb
 /// server and on a quorum of the new members. The client may shut down the removed members as soon as it has the
 /// answer. By then, the remaining members must be able to restart without them.
 ///
-/// `leaves` is set if this server has decided to step down. This function normally returns that decision as an `Err`.
-/// But if it has just answered a client, it keeps the decision in `leaves` for a later turn. Stepping down at once
-/// would close all connections before the response is sent.
+/// This function also carries out a pending step-down, but never in the same call in which it answers a client.
+/// Stepping down closes all connections, so the response would be lost.
+///
+/// `leaves` holds the pending step-down, if there is one. Normally the function takes it and returns it as an `Err`.
+/// After answering a client, the function keeps it in `leaves` for a later turn.
 pub(super) fn answer_or_leave(cx: &mut Context<'_>, leaves: &mut Option<StepDown>) -> Step {
     let is_answered = cx.core.release_configuration();
     cx.publish_ready();
@@ -53,8 +55,9 @@ pub(super) fn write_config_znode(cx: &mut Context<'_>) {
 /// Reconciles the znode `/zookeeper/config` with this server's configuration files. Call this after the tree has been
 /// loaded or replaced.
 ///
-/// If the znode holds a newer configuration than the files, this function records that configuration as proposed ("last
-/// seen"). When the function returns, the znode always holds the active configuration, for clients to read.
+/// The znode may hold a newer configuration than the files. This function does not activate that configuration, but
+/// only records it as proposed ("last seen"). When the function returns, the znode always holds the active
+/// configuration, for clients to read.
 pub(super) fn reconcile_with_data(cx: &mut Context<'_>, source: DataSource) {
     let newer = newer_in_data(cx, source);
     write_config_znode(cx);
@@ -67,9 +70,12 @@ pub(super) fn reconcile_with_data(cx: &mut Context<'_>, source: DataSource) {
 /// That can happen if the files were lost, replaced or not writable. The log does not show whether the returned
 /// configuration was committed, so the caller treats it as only proposed.
 ///
-/// Data on disk may have been copied from another ensemble, and this server must not connect to that ensemble. So if
-/// `source` is the disk, the function also compares the server addresses in the znode with the configured ones. It
-/// returns `None` if they suggest a copy. Data from the leader is not checked in this way.
+/// If `source` is the disk, the data may have been copied from another ensemble. The znode would then list that
+/// ensemble's servers, and this server must not connect to them. To detect such a copy, the function compares the
+/// server addresses in the znode with those in the configuration files. If the differences suggest a copy, it returns
+/// `None`.
+///
+/// Data from the leader is not checked in this way.
 fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>> {
     let newest = cx.configurations.newest();
     let recovered = parse(cx.core.pipeline().view().znode(CONFIG_PATH)?.data()?)?;

@@ -12,8 +12,8 @@ use crate::tree::Version;
 /// Installs the leader's snapshot. The in-memory state is replaced at once, and the storage saves the snapshot in the
 /// background. If the server stops before the save completes, it restarts with its old state.
 ///
-/// `is_foreign` means that the old state seems unrelated to the leader's, because the snapshot contains none of its
-/// data.
+/// `is_foreign` is true if this server's old tree seems unrelated to the leader's tree. It seems so when the snapshot
+/// contains none of the persistent znodes that clients created in the old tree.
 pub(super) fn install_snapshot(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded, is_foreign: bool) {
     let version = replace_state(cx, zxid, state, DataSource::Leader);
     cx.core.pipeline_mut().begin_fuzzy();
@@ -22,8 +22,8 @@ pub(super) fn install_snapshot(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded
     tracing::info!(target: "ensemble", %zxid, "installing snapshot from leader");
     let sessions = cx.core.pipeline().sessions().iter().collect();
     let source = Box::new(ImageSource::new(version, sessions).over_another_history(is_foreign));
-    // The log id is unique: each process has a random seed, and never starts two snapshot installations at the same
-    // instant.
+    // The new log needs a unique id, so hash the zxid and the current time with this process's random seed. Other
+    // processes have other seeds, and this process never starts two snapshot installations at the same instant.
     let log_id = foldhash::quality::FixedState::with_seed(cx.options.seed).hash_one((zxid.0, cx.now().0));
     cx.disk.install(cx.core, zxid, source, log_id);
 }
@@ -42,10 +42,10 @@ pub(super) fn take_truncated(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded) 
 
 /// Replaces the in-memory state, and returns the tree version to save as a snapshot.
 ///
-/// This function also overwrites `/zookeeper/config` with the active configuration, but only after it has created the
-/// tree version. The order matters, because in `state` that znode may hold a newer configuration, which the snapshot
-/// must keep. A server that cannot save its configuration files recovers the configuration from the snapshot on
-/// restart.
+/// The snapshot must keep `/zookeeper/config` as it is in `state`, because that znode may be newer than the active
+/// configuration. A server that cannot save its configuration files recovers the configuration from the snapshot on
+/// restart. So this function creates the tree version first. Only then does it overwrite the znode with the active
+/// configuration.
 fn replace_state(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded, source: DataSource) -> Version {
     let now = cx.now();
     cx.core.pipeline_mut().install(state.tree, state.sessions, zxid, now);

@@ -148,9 +148,11 @@ impl Member {
     }
 
     pub(crate) fn touch(&self, core: &mut Core, connection: ConnectionId, session: SessionId, at: Instant) {
-        // A session can end before its `closeSession` is answered. Keep the connection open until then, so that the
-        // client gets the response. The response may still be waiting for the disk. If the session is local to a
-        // learner, the response may also wait for the leader to answer earlier requests.
+        // `clients::touch` normally closes the connection of an ended session. However, the client may still be waiting
+        // for the response to its `closeSession`. The connection must stay open until that response is sent.
+        //
+        // The response may be delayed because it waits for the disk. For a local session on a learner, it may also wait
+        // until the leader has answered earlier requests.
         clients::touch(core, connection, session, at, || match &self.role {
             Role::Settling => true,
             Role::Looking(looking) => !looking.is_read_only(),
@@ -186,14 +188,14 @@ impl Member {
         self.run_leader(core, Leading::maintain);
     }
 
-    /// Makes a learner that is out of memory leave the ensemble. It has no other way to stop its tree from growing,
-    /// because it cannot reject committed writes.
+    /// Makes a learner leave the ensemble when it is out of memory. A learner cannot reject committed writes, so
+    /// leaving is the only way to stop its tree from growing.
     ///
-    /// After a pause, the learner rejoins. It can free memory only by deleting znodes, and for that it needs the
-    /// leader's transactions.
+    /// The learner rejoins after a pause, because staying away would not free any memory. Memory is freed only when
+    /// znodes are deleted, and those deletions arrive as transactions from the leader.
     ///
-    /// A learner that is receiving a snapshot does not leave at all, because installing the snapshot frees the old
-    /// state.
+    /// A learner that is still synchronizing with the leader does not leave. It may be receiving a snapshot, and
+    /// installing that snapshot frees the memory of its old state.
     pub(crate) fn handle_memory_exhausted(&mut self, core: &mut Core) {
         self.run(core, |role, cx| match role {
             Role::Following(following) if following.is_serving() => {

@@ -444,8 +444,9 @@ impl World {
         assert_eq!(self.standings()[1], Standing::Leading);
     }
 
-    /// Makes every log truncation fail, and then reduces the ensemble to servers 2 and 3. First, server 2 loses all its
-    /// followers and steps down. Then only server 3 comes back, and follows server 2.
+    /// Leaves only servers 2 and 3 running, and makes every log truncation fail from now on. First, all servers except
+    /// server 2 stop, so server 2 loses its quorum and steps down. Then server 3 comes back. Server 2 is elected again,
+    /// and server 3 follows it.
     fn leave_two(&mut self) {
         self.logs_begin_late = true;
         self.up = BTreeSet::from([2]);
@@ -591,8 +592,9 @@ fn a_snapshot_abandoned_on_step_down_does_not_block_the_next_snapshot() {
     );
 }
 
-/// A quorum may commit a record before the local disk has it. A snapshot that includes this record must wait, or a
-/// crash could leave a log that ends before the snapshot.
+/// The server must not write a snapshot until all records in it are durable in the local log. This needs a check,
+/// because a quorum can commit a record before the local disk has it. If the snapshot were written first, a crash could
+/// leave a log that ends before the snapshot.
 #[test]
 fn a_snapshot_waits_until_its_records_are_durable_in_the_local_log() {
     for id in [1, 3] {
@@ -643,8 +645,8 @@ fn a_sync_waits_until_a_quorum_confirms_the_leader() {
     assert_eq!((world.answers(3).len(), pending(&world)), (1, 0));
 }
 
-/// ZOOKEEPER-1277: an epoch can run out of zxids in the middle of any operation that creates several transactions at
-/// once.
+/// ZOOKEEPER-1277: an epoch can run out of zxids while the leader is expiring several sessions, because each expiry
+/// needs its own zxid. The remaining sessions must then expire in the next epoch.
 #[test]
 fn zookeeper_1277_session_expiry_continues_in_the_next_epoch_after_zxid_exhaustion() {
     for left in 0..3 {
@@ -908,8 +910,8 @@ fn zookeeper_2845_a_former_leader_drops_its_uncommitted_proposal_when_it_follows
     assert_eq!(tree.digest(), world.servers[&2].core().pipeline().view().digest());
 }
 
-/// If a server's log does not reach back to the truncation point, the server needs a snapshot. It requests one by
-/// hiding its history from the leader.
+/// A server needs a snapshot if the leader orders a truncation to a point before the start of its log. To get one, the
+/// server *hides its history*: it does not tell the leader its last zxid.
 ///
 /// The server must show its history again when it connects to a later leader. While it hides the history, it does not
 /// count towards a new leader's quorum. With only two of three servers left, no leader would then ever get a quorum
@@ -928,9 +930,9 @@ fn a_snapshot_replaces_an_untruncatable_log_with_only_two_servers_left() {
     assert_eq!(tree.digest(), world.servers[&2].core().pipeline().view().digest());
 }
 
-/// A learner whose log cannot be truncated must get a snapshot, even if the leader has no data. The learner requests
-/// the snapshot by hiding its history. The leader must not conclude that the learner is empty too and therefore needs
-/// no snapshot.
+/// A learner whose log cannot be truncated must get a snapshot, even if the leader has no data. To request the
+/// snapshot, the learner reports an impossible last zxid. If it reported zero instead, an empty leader would consider
+/// it up to date and send no snapshot.
 #[test]
 fn a_snapshot_replaces_an_untruncatable_log_even_if_the_leader_is_empty() {
     let mut world = World::new();

@@ -40,8 +40,9 @@ pub(super) fn take_role(role: &mut Role, cx: &mut Context<'_>, outcome: &Outcome
     cx.disk.begin_role();
     doubt::update_mark_after_election(cx, outcome);
     cx.handover.note_outcome(outcome, cx.options.my_id);
-    // If this member has refused to follow a leader, it must not help a leader to establish a new epoch. A leader does
-    // not count learners that request a snapshot towards the quorum for its epoch. So this member requests a snapshot.
+    // A member that has refused to follow a leader must not help any leader to establish a new epoch. A learner that
+    // requests a snapshot does not count towards the quorum for a new epoch. So such a member always requests a
+    // snapshot.
     let want_snapshot = cx.handover.take_snapshot_request() || cx.refusal.has_refused();
     let (options, zxid) = (zab_options(cx, outcome, want_snapshot), cx.core.log_end());
     role.enter(if outcome.role == ServerState::Leading {
@@ -67,8 +68,8 @@ fn zab_options(cx: &Context<'_>, outcome: &Outcome, want_snapshot: bool) -> zab:
     options.force_snapshot_sync = cx.options.force_snapshot_sync;
     let epochs = cx.disk.epochs();
     options.history = epochs.history;
-    // After a restore, currentEpoch is 0 until the server has had a leader. Losing log records can also set it to 0.
-    // Only that loss marks the history as in doubt, so `in_doubt` tells the two cases apart.
+    // A restored server has currentEpoch 0 until it first has a leader. But currentEpoch can also be 0 because the
+    // server lost log records later. Such a loss sets `in_doubt` and a restore does not, so check that flag too.
     options.is_newly_restored = epochs.history.is_restored() && epochs.current == Epoch(0) && !epochs.in_doubt;
     options.want_snapshot = want_snapshot;
     options.key = cx.core.pipeline().key_use();

@@ -26,8 +26,8 @@ pub(crate) struct Endings {
     askers: BTreeMap<SessionId, VecDeque<Asker>>,
     /// The zxid of the newest transaction that was created to close a session.
     last: Zxid,
-    /// A running total of the ephemerals deleted by close requests that ran at once, without waiting in this queue. The
-    /// total covers only the transactions after the zxid `spent_after`. The method `spend` limits it to a budget.
+    /// The number of ephemerals deleted since the zxid `spent_after` by close requests that bypassed this queue. The
+    /// method `spend` uses this count to decide whether another request may bypass the queue.
     spent: usize,
     spent_after: Zxid,
     /// The cutoff time for session expiry. The server closes the sessions that had timed out by this time, one after
@@ -54,8 +54,8 @@ impl Endings {
 
     /// Whether all closing work is done: no `closeSession` request is waiting, and no session is partly closed.
     ///
-    /// A clean shutdown waits for partly closed sessions, in case the operator downgrades the server next. An earlier
-    /// release would not finish closing such sessions, and would keep them alive.
+    /// A clean shutdown waits until partly closed sessions are fully closed, because the operator may downgrade the
+    /// server next. An older version of the server would keep those sessions alive instead of closing them.
     pub(crate) fn is_drained(&self, sessions: &Sessions) -> bool {
         self.askers.is_empty() && !self.line.iter().any(|session| sessions.is_ending(*session))
     }
@@ -63,9 +63,12 @@ impl Endings {
     /// Returns whether a session may bypass the queue and close at once. `ephemerals` is the number of its ephemeral
     /// znodes.
     ///
-    /// The sessions that bypass the queue form a group, and `spent` counts the group's ephemerals. The first session of
-    /// a group is always allowed, and so is a session without ephemerals. Any other session is allowed only if `spent`
-    /// stays within `budget`. A new group starts once clients can see that the first session has closed.
+    /// Sessions that bypass the queue are counted in groups. `spent` is the number of ephemerals in the current group,
+    /// and `budget` is the limit for that number. A new group starts once clients can see that the current group's
+    /// first session has closed.
+    ///
+    /// The first session of a group may always bypass the queue, and so may a session without ephemerals. Any other
+    /// session may do so only if its ephemerals fit into the rest of the budget.
     ///
     /// `last` is the zxid of the newest transaction, and `published` is the newest zxid that clients see.
     pub(super) fn spend(&mut self, ephemerals: usize, budget: usize, last: Zxid, published: Zxid) -> bool {
@@ -131,9 +134,9 @@ impl Endings {
         }
     }
 
-    /// Whether the server may create more transactions to close the queued sessions. Clients must first be able to see
-    /// all earlier transactions that were created for this purpose. The server also waits if its last attempt failed
-    /// for lack of log space.
+    /// Whether the server may create more transactions to close the queued sessions. It must wait until its previous
+    /// closing transactions are published, which makes them visible to clients. It must also wait if its last attempt
+    /// failed for lack of log space.
     pub(super) fn is_ready(&self, published: Zxid) -> bool {
         !self.waits_for_room && self.last <= published
     }

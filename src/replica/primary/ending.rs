@@ -1,15 +1,16 @@
 //! Session expiry, and sessions that take several transactions to close.
 //!
-//! Sessions are closed in small steps, so that other requests can run in between and the shards can keep up. This
-//! module calls such a step a *turn*. One turn deletes no more ephemerals than a single transaction may delete. The
-//! next turn starts only after this turn's transactions are published.
+//! Sessions are closed in small steps, which this module calls *turns*. Between two turns, other requests can run and
+//! the shards can catch up. One transaction may delete only a limited number of ephemerals, and the same limit applies
+//! to a whole turn. The next turn starts only after the current turn's transactions are published.
 //!
 //! A session with many ephemerals needs several turns. It goes back into a queue after each turn, so that it does not
 //! delay other sessions.
 //!
-//! A `closeSession` request normally bypasses the queue if the session can be closed in one turn. To limit bursts,
-//! these requests share a budget: together, they may delete only as many ephemerals as one turn may. A request that
-//! would exceed the budget is queued too. The budget is renewed once the first of these closes is published.
+//! A `closeSession` request normally bypasses the queue if the session can be closed in one turn. To limit bursts of
+//! deletions, all requests that bypass the queue share one budget. Together, they may delete only as many ephemerals as
+//! one turn may. A request that would exceed the budget is queued. The budget is reset once the first of these
+//! requests' transactions is published.
 
 use super::close_queue::Asker;
 use super::{Primary, has_room_for_session, transact_unanswered};
@@ -34,9 +35,11 @@ pub(super) fn expire_sessions<P: Primary>(primary: &mut P, core: &mut Core) -> R
 /// Decides whether a request to close a session must wait in the queue, and queues it if so. Returns whether the
 /// request was queued.
 ///
-/// A request is queued if closing its session takes several transactions. A request that needs only one transaction may
-/// be queued too, to limit bursts of deletions. Recent closes share one budget: together, they may delete only as many
-/// ephemerals as one transaction may. A request that would exceed this budget is queued.
+/// A request is queued if closing its session takes several transactions.
+///
+/// Other requests normally run at once, but they share a budget that limits bursts of deletions. Together, the recent
+/// requests may delete only as many ephemerals as fit in one transaction. A request that would exceed this budget is
+/// queued too.
 pub(crate) fn defer_end(primary: &mut impl Primary, core: &mut Core, session: SessionId, asker: Asker) -> bool {
     let pipeline = core.pipeline();
     let is_known = pipeline.sessions().timeout_ms(session).is_some();
@@ -138,8 +141,9 @@ fn continue_end(primary: &mut impl Primary, core: &mut Core, session: SessionId)
     primary.on_ending(core, session);
 }
 
-/// Closes a session with the transaction that `make` creates, and closes the session's connection too. If that
-/// connection is `client`, it stays open, because it is still waiting for its response.
+/// Closes a session with the transaction that `make` creates. Also closes the session's connection, unless that
+/// connection is `client`. `client` is the connection that requested the close, and it must stay open to receive its
+/// response.
 fn transact_end(
     primary: &mut impl Primary,
     core: &mut Core,

@@ -53,8 +53,8 @@ pub(crate) trait Primary {
     fn on_ending(&mut self, _core: &mut Core, _session: SessionId) {}
 }
 
-/// Lets the pipeline create a transaction, and adds its record to the open batch. The caller must handle the response
-/// frame.
+/// Lets the pipeline create a transaction, and adds its record to the open batch. The pipeline also writes the encoded
+/// response to that batch. The caller must either address this response to a client or discard it.
 fn transact(
     primary: &mut impl Primary,
     core: &mut Core,

@@ -32,7 +32,8 @@ fn remove_containers<P: Primary>(primary: &mut P, core: &mut Core, most: usize) 
     Ok(())
 }
 
-/// Activates or withdraws the session key. Returns the transaction's zxid, or `None` if it cannot be created now.
+/// Creates a transaction that starts or stops the use of the session password key, as `plan` says. Returns the
+/// transaction's zxid, or `None` if the transaction cannot be created now.
 pub(crate) fn change_key<P: Primary>(primary: &mut P, core: &mut Core, plan: KeyPlan) -> Result<Option<Zxid>, P::Stop> {
     if !primary.prepare_to_append(core)? || !has_room_for_session(core) {
         return Ok(None);

@@ -31,8 +31,8 @@ const HOLD_MAX: Duration = Duration::from_micros(500);
 /// throughput. In measurements, the delay did not change throughput with 8 clients, but lowered it by 10% with 100
 /// clients.
 const RECORDS_MAX: u64 = 16;
-/// The maximum backoff, in batches. A batch may be held back to wait for more writes. If those writes do not arrive,
-/// the next batches are written without waiting. The backoff is the number of those batches.
+/// The upper limit of the backoff, in batches. The replica backs off when it has delayed a batch and the expected
+/// writes did not arrive. It then writes a number of batches without any delay. That number is the backoff.
 const SKIP_MAX: u32 = 512;
 /// The backoff is halved after this many successful holds in a row. A hold is the delay of one batch, and it succeeds
 /// if the expected writes arrive in time.
@@ -40,8 +40,9 @@ const SKIP_MAX: u32 = 512;
 /// One success is not enough. If every success halved the backoff, the replica would keep holding batches even when
 /// half of the holds fail. At that failure rate, holding costs more than it gains.
 ///
-/// For example, take two clients that pause between writes. One pauses for slightly less time than a disk sync takes,
-/// and the other for slightly more. Halving the backoff after every success would cost them 20% of their throughput.
+/// For example, take two clients that pause between writes. One pauses a little less than a disk sync takes, and the
+/// other a little longer. Holds then succeed only some of the time. If every success halved the backoff, these clients
+/// would lose 20% of their throughput.
 const TRUE_IN_A_ROW: u32 = 3;
 
 /// Decides whether to delay the next batch.
@@ -53,8 +54,8 @@ pub(super) struct Gathering {
     hold: Option<Hold>,
     /// The number of upcoming batches that will not be delayed.
     skip: u32,
-    /// The next backoff, in batches. When a delay fails because the expected writes do not arrive in time, `skip` is
-    /// set to this value.
+    /// The number of batches to leave undelayed after the next failed delay. A delay fails if the expected writes do
+    /// not arrive in time. This value is then copied to `skip`.
     skip_next: u32,
     /// Counts consecutive successful delays. A delay succeeds if the expected writes arrive before it times out. When
     /// the count reaches `TRUE_IN_A_ROW`, `skip_next` is halved and the count restarts at zero.
@@ -126,8 +127,9 @@ mod tests {
 
     const SYNC: Duration = Duration::from_micros(150);
 
-    /// Simulates one client per entry of `turnarounds`, until `end`. An entry is the time, in microseconds, from a
-    /// client's response to its next write. Returns the number of durable writes and the number of batches.
+    /// Simulates writing clients until the time `end`. Each entry of `turnarounds` is one client, which waits that many
+    /// microseconds after a response before it writes again. Returns the number of durable writes and the number of
+    /// batches.
     fn run(gathering: &mut Gathering, turnarounds: &[u64], end: Instant) -> (usize, usize) {
         let mut next_write: Vec<_> = turnarounds.iter().map(|&micros| Instant(micros)).collect();
         let (mut now, mut batches, mut written) = (Instant(0), 0, 0);
@@ -166,8 +168,8 @@ mod tests {
         }
     }
 
-    /// The replica may delay a batch to wait for more writes. Even if those writes do not arrive in time, the delay
-    /// must cost little throughput, regardless of the clients' timing.
+    /// Delaying batches must cost little throughput, however fast or slow the clients are. The replica delays a batch
+    /// to wait for more writes, and the delay is wasted if those writes arrive too late.
     #[test]
     fn holding_batches_costs_little_throughput_for_any_client_timing() {
         let end = Instant(2_000_000);

@@ -70,9 +70,9 @@ impl Standalone {
                     return;
                 }
                 if connect.session != SessionId::NONE && connect.password.is_some() {
-                    // The tree may name a key for session passwords that this server cannot use. In that case, mark the
-                    // key as no longer in use before checking the password. Otherwise the check would ignore a key that
-                    // the tree still shows as in use.
+                    // The tree may have an active key for session passwords, although this server cannot use keys. The
+                    // password check would then ignore a key that the tree shows as active. To keep the two consistent,
+                    // deactivate the key before the check.
                     let Ok(()) = self.update_key(core);
                 }
                 primary::handle_connect(self, core, connect);
@@ -136,8 +136,8 @@ impl Primary for Standalone {
     }
 
     fn update_key(&mut self, core: &mut Core) -> Result<(), Infallible> {
-        // If this server cannot use a key for session passwords, withdraw (deactivate) the key that is stored in the
-        // tree. Otherwise the server could start using that key again after a restart.
+        // The tree may still hold an active key for session passwords, although this server can no longer use keys. In
+        // that case, deactivate ("withdraw") the key. Otherwise the server could start using it again after a restart.
         if core.pipeline().key_use() == KeyUse::Unable && core.pipeline().view().uses_session_key() {
             primary::change_key(self, core, KeyPlan::Withdraw)?;
         }

@@ -359,8 +359,9 @@ fn writes_of_any_length_never_exceed_the_granted_log_space() {
     assert!(left_min < 4096, "at least {left_min} bytes were left over each time");
 }
 
-/// A disk that has no space for another segment (for example, with 90 MB free) still accepts writes into the current
-/// segment. The log counts as exhausted only when a write no longer fits there.
+/// The log counts as exhausted only when a write no longer fits into the current segment. A disk may have too little
+/// space for another segment, for example only 90 MB. The server must then still accept the writes that fit into the
+/// current one.
 #[test]
 fn the_disk_is_reported_full_only_when_writes_are_refused() {
     let mut replica = replica();

@@ -190,9 +190,10 @@ pub(super) fn is_same(one: &Path, other: &Path) -> bool {
 
 /// Drops a file from the page cache, so that the next read comes from the device.
 ///
-/// This prevents data loss after a failed sync. The kernel then marks the written pages as clean, although they are not
-/// on disk. Syncing again does not help, because a sync skips clean pages. A restarted server would read the cached
-/// data and assume that it is durable, but a power failure would lose it.
+/// This prevents data loss after a failed sync. When a sync fails, the kernel marks the written pages as clean,
+/// although they are not on disk. Syncing again does not help, because a sync skips clean pages. If the pages stayed
+/// cached, a restarted server would read them and assume that they are durable. A power failure would then lose that
+/// data.
 ///
 /// Some file systems (tmpfs) cannot drop cached pages. That is harmless, because they have no device.
 pub(super) fn drop_cache(file: &File) -> io::Result<()> {

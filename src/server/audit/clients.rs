@@ -1,10 +1,11 @@
 //! The user names of each connection (Apache's `AuthUtil.getUsers`).
 //!
-//! Every audit line repeats only a short list of the connection's user names. A name that does not fit into that list
-//! is logged just once. It appears in the first line that is written after the client adds the name.
+//! Each audit line lists the connection's user names, but only up to a size limit. A name that does not fit is still
+//! logged once: in the first line after the client adds that name.
 //!
-//! A connection may have 128 KiB of identities. Repeating them all in every line would let tiny requests fill the disk.
-//! Never logging the extra names would let a client hide its real name after many other names.
+//! The size limit is needed because a connection may have 128 KiB of identities. If every line repeated them all, tiny
+//! requests could fill the disk. But every name must be logged at least once. Otherwise a client could hide its real
+//! name by adding many other names first.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,8 +16,7 @@ use super::record::Client;
 use crate::replica::message::{ConnectionId, Write};
 use crate::wire::acl::Id;
 
-/// Each audit line of a connection repeats the client's user names. This constant limits the length of the repeated
-/// list, in bytes.
+/// The maximum length, in bytes, of the list of user names that is repeated in every audit line of a connection.
 pub(super) const REPEATED_BYTES_MAX: usize = 512;
 
 /// Appended to a list of user names to show that some names were left out.
@@ -49,8 +49,8 @@ impl Sender {
     /// Describes the sender of a request that might not produce an audit line. The description has only the user names
     /// that fit into `REPEATED_BYTES_MAX`.
     ///
-    /// This function does not mark any name as logged. If it did and the request produced no line, a name that does not
-    /// fit would never reach the audit log.
+    /// This function does not mark any name as logged, because the request may produce no audit line. A name that is
+    /// left out here can therefore still appear in a later line.
     pub(super) fn abbreviated(write: &Write) -> Self {
         Self::repeating(describe(write, |_| false))
     }

@@ -79,8 +79,8 @@ impl Format {
         out.push_str(if self == Self::Json { "}\n" } else { "\n" });
     }
 
-    /// Appends `value` with its special characters escaped. Quotes and backslashes are escaped only in JSON, so that
-    /// ordinary values in the text format look the same as in Apache's log.
+    /// Appends `value` with its special characters escaped. The JSON format also escapes quotes and backslashes. The
+    /// text format does not, so that ordinary values look the same as in Apache's log.
     fn append_escaped(self, value: &str, out: &mut String) {
         if value.bytes().all(|byte| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\')) {
             return out.push_str(value);

@@ -20,8 +20,9 @@ use crate::wire::op::OpCode;
 /// A connection's requests are abandoned if none of them is answered for this long.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Maximum total size of the requests that wait for their responses. Above this limit, the recorder abandons all
-/// requests of the connections that have the largest backlogs.
+/// The maximum total size, in bytes, of the requests that wait for their responses. Above this limit, the recorder
+/// picks the connections with the largest backlogs. It stops waiting for their responses, and abandons all their
+/// requests.
 pub(super) const BYTES_MAX: usize = 128 << 20;
 
 /// A request that the replica has received.
@@ -62,14 +63,16 @@ impl Request {
 
 /// The unanswered requests of one connection.
 struct Backlog {
-    /// The number of abandoned requests that are still unanswered. They are older than `requests`, so the next
-    /// responses belong to them and are skipped. The xid alone cannot identify those responses, because a client can
-    /// reuse an xid. A late response could then be mistaken for the result of a newer request.
+    /// The number of responses to skip because they belong to abandoned requests. Abandoned requests are older than
+    /// those in `requests`, so their responses arrive first.
+    ///
+    /// Matching responses by xid alone would not work, because a client can reuse an xid. A late response could then be
+    /// mistaken for the result of a newer request.
     abandoned: usize,
     requests: VecDeque<Request>,
     bytes: usize,
-    /// When the current wait for a response began. It is reset when a response arrives, when a request enters the empty
-    /// queue, and when the requests are abandoned.
+    /// The time since which this connection has been waiting for its next response. The wait starts when a request is
+    /// added while `requests` is empty. It restarts after each response, and after the requests are abandoned.
     since: Instant,
 }
 
@@ -123,9 +126,9 @@ impl Pending {
         self.abandon(now, is_overdue)
     }
 
-    /// Frees memory if the pending requests take more than [`BYTES_MAX`]. It finds the connections with the most
-    /// pending bytes and abandons all their requests. This is expensive, because it visits every connection. It
-    /// therefore frees at least half of the pending bytes, so that it rarely has to run.
+    /// Frees memory if the pending requests take more than [`BYTES_MAX`]. It does so by abandoning all requests of the
+    /// connections with the most pending bytes. Such a cleanup is expensive, because it visits every connection. To
+    /// keep cleanups rare, each one frees at least half of the pending bytes.
     pub(super) fn abandon_excess(&mut self, now: Instant) -> Vec<Audited> {
         if self.bytes <= BYTES_MAX {
             return Vec::new();

@@ -3,10 +3,10 @@
 //! A client that floods the queue must lose its own records, not those of others. So each client has a limit, which
 //! shrinks as the queue fills up.
 //!
-//! The records from one client address may take no more bytes than are still free. One address can therefore fill at
-//! most half of the queue. The records of one session may take only half as many bytes as are still free. One session
-//! can therefore fill at most a third. See Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory
-//! packet switches".
+//! The limit for one client address equals the queue's current free space. An address therefore reaches its limit when
+//! it has filled half of an otherwise empty queue. The limit for one session is half of the free space, so a session
+//! can fill at most a third. See Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet
+//! switches".
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -63,14 +63,15 @@ pub(super) struct Batch {
     /// The number of records that did not fit.
     pub(super) dropped: u64,
     bytes: usize,
-    /// The total size of the records of each client address, in bytes. The server's own records share the key `None`.
+    /// For each client address, the total size in bytes of its queued records. An IPv6 /64 network counts as one
+    /// address. The server's own records are counted under the key `None`.
     by_network: HashMap<Option<IpAddr>, usize>,
     by_session: HashMap<SessionId, usize>,
 }
 
 impl Batch {
-    /// Adds a record, unless its client address or its session would exceed the permitted share of the queue. Returns
-    /// whether the record was added.
+    /// Adds a record to the queue, and returns whether it was added. Each client address and each session may fill only
+    /// a share of the queue. A record that would exceed either share is dropped.
     fn admit(&mut self, record: Record, bytes_max: usize) -> bool {
         let (network, session) = match &record.actor {
             Actor::Client(client) => (client.address.map(network_of), client.session),

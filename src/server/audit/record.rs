@@ -29,7 +29,8 @@ impl Record {
 #[derive(Debug)]
 pub(super) enum Actor {
     Client(Arc<Client>),
-    /// The server, when it deletes the ephemeral znodes of a session that has ended. The field is that session's id.
+    /// The server, acting for a session that has ended: it deletes that session's ephemeral znodes. The field is the
+    /// session's id.
     SessionEnd(SessionId),
     Server,
 }

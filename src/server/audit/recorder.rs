@@ -17,8 +17,8 @@ use crate::time::Instant;
 use crate::wire::header::ReplyHeader;
 use crate::wire::jute::Reader;
 
-/// The interval between two checks for requests that have waited too long for a response, and for dropped audit
-/// records.
+/// How often the recorder runs its periodic checks. It gives up on requests that have waited too long for a response,
+/// and it warns if audit records were dropped.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The capacity, in records, to which the buffers shrink after a burst.
@@ -77,8 +77,8 @@ impl Recorder {
         self.record_abandoned(excess);
     }
 
-    /// Creates audit records for a published batch: for the requests that it answers and the ephemerals that it
-    /// deletes. The records are in transaction order.
+    /// Creates the audit records for a published batch, in transaction order. The records cover the requests that the
+    /// batch answers, and the ephemeral znodes deleted because their session ended.
     pub(in crate::server) fn published(&mut self, published: &Published) {
         for segment in &published.segments {
             for reply in segment.replies.iter().flatten() {

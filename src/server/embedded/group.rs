@@ -2,7 +2,8 @@
 //! [`ZookeeperServer`](crate::ZookeeperServer) and [`Ensemble`](crate::Ensemble) are handles to a group, and several
 //! handles can share one group.
 //!
-//! Each server has its own lock. No thread holds two of them, or holds one while it waits for a response.
+//! Each server has its own lock. A thread holds at most one of these locks at a time, and holds none while it waits for
+//! a response.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -40,8 +41,8 @@ pub(super) struct Settings {
     pub(super) timeout: Duration,
 }
 
-/// The servers that the handles share. Dropping the group stops them, releases their ports, and removes their directory
-/// if it is temporary.
+/// A set of embedded servers, which several handles can share. Dropping the group stops the servers and releases their
+/// ports. It also removes their directory if that directory is temporary.
 pub(super) struct Group {
     pub(super) directory: PathBuf,
     pub(super) settings: Settings,
@@ -217,8 +218,8 @@ impl Node {
         }
     }
 
-    /// Runs `request` on the session that all handles share. If the request fails and the server has also failed,
-    /// returns the server's error instead.
+    /// Runs `request` on the session that all handles share. If the request fails, this function checks whether the
+    /// server itself has failed. If so, it returns the server's error instead of the request's error.
     pub(super) fn call<T>(
         &self,
         timeout: Duration,

@@ -22,7 +22,8 @@ pub use error::{Error, ErrorKind};
 pub use server::ZookeeperServer;
 pub use storage::Storage;
 
-/// Longest log record in bytes: twice the longest request. It determines the length of the shortest log segment.
+/// The maximum length of a log record, in bytes. It is twice the maximum length of a request. The minimum length of a
+/// log segment is derived from it.
 const RECORD_LEN_MAX: usize = 2 << 20;
 
 #[cfg(test)]

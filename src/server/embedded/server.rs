@@ -62,8 +62,8 @@ impl ZookeeperServer {
     /// its ensemble in the background after this call. Operations on znodes wait until it has joined.
     ///
     /// # Errors
-    /// [`ErrorKind::Start`] if the data directory is unusable, in use or corrupted, or if the port, io_uring or locked
-    /// memory is unavailable. A failed start leaves no thread, descriptor or lock.
+    /// [`ErrorKind::Start`] if the data directory is unusable, in use or corrupted. The same error occurs if the server
+    /// cannot open its port, use io_uring or lock memory. A failed start leaves no thread, descriptor or lock behind.
     pub fn start(&self) -> Result<(), Error> {
         self.group.start(self.index)
     }

@@ -26,8 +26,8 @@ fn start_with(server: &ZookeeperServer, hosting: Hosting, change: impl FnOnce(&m
     *server.node().running() = Some(Running { server: started, session: None });
 }
 
-/// Checks that after the server thread named `part` panics, a call reports the panic without waiting for a timeout.
-/// Also checks that a restart recovers the acknowledged writes.
+/// Makes a server thread panic, and checks that client calls then fail with that panic instead of timing out. `part` is
+/// the thread's name. Also checks that a restart recovers the acknowledged writes.
 fn lose<T>(part: &str, options: impl Fn(&mut Options), panic: impl Fn(&Server) -> T) {
     // An embedded replica runs on the first shard's thread, so its panic is reported as `zoo-shard-0`.
     for (hosting, part) in [(Hosting::Dedicated, part), (Hosting::Embedded, &part.replace("replica", "shard-0"))] {

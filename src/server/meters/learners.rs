@@ -11,9 +11,10 @@ use crate::replica::{LearnerRank, Replica};
 use crate::server::peers::{Peers, SendQueue};
 use crate::time::Instant;
 
-/// The maximum number of learners that get their own metrics. The limit is needed because peers choose their own ids if
-/// `zoo.quorum.acceptUnknown` is set. They could then create any number of metrics. Voters are exempt and always get
-/// metrics.
+/// The maximum number of learners that get their own metrics. A voter gets its metrics even when this limit is reached.
+///
+/// With `zoo.quorum.acceptUnknown`, a peer can connect under any id that it chooses. Without the limit, it could create
+/// any number of metrics.
 const LEARNERS_MAX: usize = 32;
 
 #[derive(Default)]

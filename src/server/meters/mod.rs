@@ -105,8 +105,8 @@ impl Meters {
         }
     }
 
-    /// Resets all metrics (`srst`). `removed` holds the values that all threads had recorded since the previous reset.
-    /// They are added to the totals in `before_reset`.
+    /// Resets all metrics (`srst`). `removed` holds the values that this reset has cleared on all threads. This
+    /// function adds them to `before_reset`, because Prometheus's counters must not decrease.
     pub(super) fn reset(&mut self, mut removed: Recorded) {
         if let Some(earlier) = &self.before_reset {
             removed.add_earlier(earlier);

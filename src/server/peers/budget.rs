@@ -8,9 +8,9 @@
 use crate::replica::LearnerRank;
 use crate::replica::event::LinkId;
 
-/// The shared limit on the bytes queued for all unknown servers. A server that is disconnected at this limit can
-/// usually catch up with a DIFF. That is because, by default, the leader keeps the same amount of recent transactions
-/// in memory.
+/// The shared limit on the bytes queued for all unknown servers. By default, the leader also keeps this many bytes of
+/// recent transactions in memory. So a server that is disconnected for exceeding the limit can usually catch up with a
+/// DIFF.
 pub(super) const STRANGERS_BYTES_MAX: usize = 64 << 20;
 
 /// The size of one learner's send queue.
@@ -20,9 +20,9 @@ pub(super) struct Queue {
     pub(super) bytes: usize,
 }
 
-/// Returns the links to close because their group has exceeded its budget for queued bytes. The observers form one
-/// group, and the unknown servers form the other. Within a group, the links with the longest queues are chosen first. A
-/// voter's link is never chosen, because each voter has its own limit.
+/// Returns the links to close because too many bytes are queued for sending. All observers share one budget for queued
+/// bytes, and all unknown servers share another. If a group exceeds its budget, this function picks the links with the
+/// longest queues until the remaining queues fit. It never picks a voter's link, because each voter has its own limit.
 pub(super) fn excess(mut queues: Vec<Queue>, strangers_max: usize, observers_max: usize) -> Vec<LinkId> {
     queues.sort_unstable_by_key(|queue| std::cmp::Reverse(queue.bytes));
     let mut excess = Vec::new();

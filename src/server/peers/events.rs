@@ -16,7 +16,8 @@ use crate::replica::event::{DialId, LinkId};
 pub(super) struct Events {
     queue: RefCell<VecDeque<Event>>,
     taker: RefCell<Option<Waker>>,
-    /// How often the queue was drained. When this number changes, a waiting task knows that its events were taken.
+    /// The number of times that the queue has been drained. When this number changes, a waiting task knows that its
+    /// events were taken.
     turn: Cell<u64>,
     waiting: RefCell<Vec<Waker>>,
 }

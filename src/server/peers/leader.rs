@@ -3,7 +3,7 @@
 //! As in Apache's `Learner.connectToLeader`, the leader's addresses are tried until one connects or the time budget
 //! ends. A new leader may need a moment to open its port, so a refused connection is retried after a pause.
 //!
-//! This server cannot serve clients until it is connected, so it starts with shorter pauses than Apache does. Each
+//! The first pauses are shorter than Apache's, because this server cannot serve clients until it is connected. Each
 //! pause is twice as long as the previous one, up to a configured maximum. The server gives up after five pauses of the
 //! maximum length.
 //!

@@ -1,8 +1,9 @@
 //! The quorum port, to which learners connect while this server leads. The connection of one learner is called a link.
 //!
-//! As in Apache ZooKeeper, the port is not always open: the replica decides when to open and close it. A server that is
-//! not leading refuses a learner at once, so the learner can look for a leader again. Incoming bytes go to the replica
-//! unchanged. Outgoing bytes wait in an [`Outbox`].
+//! The replica decides when the port is open. As in Apache ZooKeeper, a server that is not leading refuses a learner at
+//! once. The learner can then look for a leader again.
+//!
+//! Incoming bytes go to the replica unchanged. Outgoing bytes wait in an [`Outbox`].
 //!
 //! After [`Links::close`] or [`Links::listen`]`(false)`, the affected links produce no more events. Any other
 //! disconnect is reported once, as [`Event::LinkClosed`].
@@ -187,7 +188,8 @@ impl Links {
     /// Queues bytes for the next flush.
     pub(super) fn send(&self, id: LinkId, bytes: Vec<u8>) {
         let links = self.links.borrow();
-        // A missing link needs no report: the replica has been notified that it closed, or soon will be.
+        // If the link is already closed, drop the bytes silently. The replica has been notified of the close, or soon
+        // will be.
         let Some(link) = links.get(&id) else { return };
         if link.outbox.push(bytes).is_err() {
             let (peer, max) = (link.stream.peer(), self.options.link_bytes_max);
@@ -250,9 +252,9 @@ impl Links {
         }
     }
 
-    /// Closes links to non-voting learners when their send queues grow too large. The queues of all servers outside the
-    /// configuration may hold `strangers_max` bytes in total. The queues of all observers may hold `link_bytes_max`
-    /// bytes in total, which is also the limit for a single link.
+    /// Closes links to non-voting learners when their send queues grow too large. Servers outside the configuration
+    /// share a limit of `strangers_max` bytes. Observers share a limit of `link_bytes_max` bytes, so together they may
+    /// queue only as much as a single link may.
     pub(super) fn limit_queues(&self, rank: impl Fn(LinkId) -> LearnerRank, strangers_max: usize) {
         self.limit_ending(strangers_max);
         let observers_max = self.options.link_bytes_max;

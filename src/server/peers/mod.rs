@@ -55,8 +55,8 @@ use votes::Votes;
 /// Delay between two attempts to open the election port.
 const BIND_PAUSE: Duration = Duration::from_secs(1);
 
-/// Timeout for resolving a member's addresses. The leader resolves them when a new learner claims the id of a member
-/// that is already connected. The new learner waits for the result, so this timeout also limits its wait.
+/// Timeout for resolving a member's host names. The leader needs the addresses when two connections claim the same
+/// member id, to decide which one is the real member. The newer connection waits until the lookup ends.
 const LOOK_UP_MAX: Duration = Duration::from_secs(1);
 
 /// All connections to the other servers.
@@ -89,10 +89,9 @@ impl Peers {
         }
     }
 
-    /// Applies a new configuration to the peer connections, for
-    /// [`Action::Configure`](crate::replica::Action::Configure). If this server's quorum port has changed, the new port
-    /// is used only when the replica next starts listening. That is soon enough, because a leader steps down when its
-    /// address changes.
+    /// Handles [`Action::Configure`](crate::replica::Action::Configure) by applying the new configuration to the peer
+    /// connections. A change of this server's quorum port takes effect only when the replica next starts listening.
+    /// That is soon enough, because a leader steps down when its address changes.
     pub(super) fn configure(&self, committed: Arc<Membership>, last_seen: Option<Arc<Membership>>) {
         self.view.configure(self.my_id, committed, last_seen);
         self.votes.configured();

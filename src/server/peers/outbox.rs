@@ -240,15 +240,16 @@ impl Outbox {
 
     async fn write_stream(&self, mut start: Start, told: &mut Instant) -> io::Result<()> {
         let mut stream = loop {
-            // Only a limited number of streams may run at once, so do not start one for a closed connection.
+            // Do not start a stream for a closed connection. It would waste one of the few streams that may run at
+            // once.
             if self.is_cut.get() {
                 return Err(ErrorKind::ConnectionAborted.into());
             }
             match start() {
                 Ok(Some(stream)) => break stream,
                 Ok(None) => {
-                    // The limit of concurrent streams is reached. Report progress, so that the learner is not timed out
-                    // while it waits.
+                    // Too many other streams are running, so this one must wait. Report progress anyway, so that the
+                    // leader does not time out the learner during the wait.
                     self.tell_progress(told, false);
                     sleep(START_PAUSE).await;
                 }

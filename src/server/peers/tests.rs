@@ -526,9 +526,9 @@ fn a_server_outside_the_configuration_gets_votes_until_it_is_evicted() {
     });
 }
 
-/// Returns a sender, and a function that tries to start a stream. The function's first call returns `None`, as if too
-/// many streams were running. Its second call returns the stream, which yields the pieces that the test passes to the
-/// sender.
+/// Creates a stream that starts only on the second attempt. Returns the sender through which the test feeds the stream,
+/// and the function that starts the stream. The first call of that function returns `None`, as if too many streams were
+/// running.
 fn stream() -> (Sender<Piece>, Start) {
     let (made, pieces) = inbox::channel(2);
     let mut turns = [None, Some(LearnerStream::new(pieces, Rc::default()))].into_iter();

@@ -53,8 +53,8 @@ const BURST_PAUSE: Duration = Duration::from_millis(10);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// How long this server waits after it has asked a peer with a larger id to dial back. A second request that comes too
-/// early would close the connection that the peer is opening.
+/// The minimum pause between two requests to dial back, which this server sends to a peer with a larger id. The peer
+/// needs time to open its connection. A second request that comes too early would close that connection.
 const DIALLED_BACK_PAUSE: Duration = Duration::from_secs(1);
 
 /// The maximum number of concurrent connection attempts (dials) to one peer. A second dial is useful when the peer
@@ -100,11 +100,11 @@ struct Peer {
     connection: Option<Rc<Connection>>,
     /// The signal that wakes the task that dials this server, if such a task is running.
     dialler: Option<Rc<Signal>>,
-    /// A signal that is set whenever a dial (connection attempt) to this peer ends. The `Rc` also counts the running
-    /// dials, because each dial holds a clone of it.
+    /// Tracks the running dials (connection attempts) to this peer. Each dial holds a clone of this `Rc`, so the
+    /// reference count shows how many dials are running. A dial sets the signal when it ends.
     ///
-    /// A plain counter would go wrong if the peer were removed and added again. Dials from before the removal would
-    /// then decrement the new counter.
+    /// An integer field could not count the dials reliably. If the peer were removed and added again, the field would
+    /// restart at zero. A dial from before the removal would still decrement it when that dial ends.
     dials: Rc<Signal>,
     /// The addresses from the peer's handshake. They are tried if the configured ones fail.
     announced: Vec<HostPort>,
@@ -254,8 +254,8 @@ impl Votes {
     /// Sends a vote, replacing any unsent one.
     pub(super) fn notify(self: &Rc<Self>, to: ServerId, bytes: Arc<[u8]>) {
         let mut peers = self.peers.borrow_mut();
-        // Drop the vote if the recipient has no entry. Such a server is not connected and is outside the configuration,
-        // so it cannot be dialed.
+        // Drop the vote if there is no way to deliver it. A recipient that is missing from `peers` has no connection to
+        // this server. It is not in the configuration either, so this server cannot dial it.
         let Some(peer) = peers.get_mut(&to) else { return };
         peer.unsent = Some(bytes);
         match &peer.connection {
@@ -483,8 +483,8 @@ impl Votes {
             peer.unsent = peer.last_sent.clone();
         }
         if peer.unsent.is_none() {
-            // Queue an empty vote, so that this server connects to the peer. The peer needs a connection to send its
-            // own votes. But this server dials only while it has an unsent vote, and it has no real vote to send.
+            // The peer cannot send its votes until this server connects to it. But this server connects only when it
+            // has a vote to send. It has none, so queue an empty vote to trigger the connection.
             peer.unsent = Some(Arc::new([]));
         }
         match &peer.dialler {
@@ -676,8 +676,8 @@ async fn read_hello(stream: &Stream, bytes: &mut Vec<u8>) -> io::Result<Hello> {
 }
 
 impl PeerOptions {
-    /// Builds this server's handshake. The format that lists several addresses works only if every server supports it
-    /// (ZOOKEEPER-3720). That format is therefore used only with `multi_address`.
+    /// Builds this server's handshake. It uses the V2 format, which can list several addresses, only if `multi_address`
+    /// is set. Older servers do not understand V2 (ZOOKEEPER-3720).
     fn hello(&self, own: Option<&Member>) -> Hello {
         let addresses = own.into_iter().flat_map(|member| &member.addresses);
         let mut room = HELLO_ADDRESSES_MAX;

@@ -89,8 +89,9 @@ impl Askers {
         self.begun.remove(&ticket)
     }
 
-    /// Removes a closed connection, but does not cancel a command that is already running for it. Each command has at
-    /// most one run in progress. If closing ended that run, a client could start extra runs by reconnecting repeatedly.
+    /// Removes a closed connection. If a four-letter command is already running for that connection, the command still
+    /// counts as running. This preserves the limit of one run per command at a time. Otherwise a client could start
+    /// many runs at once by reconnecting repeatedly.
     pub(super) fn forget(&mut self, connection: ConnectionId) {
         self.waiting.retain(|(_, asker)| *asker != connection);
         self.begun.values_mut().for_each(|(_, askers)| askers.retain(|asker| *asker != connection));

@@ -14,10 +14,12 @@
 //! **Slow readers.** If a client does not read its responses, [`BackPressure`] decides when the shard stops executing
 //! its requests.
 //!
-//! [`Load`] sets limits for all connections of a shard together. If too many requests wait for the disk, the shard
-//! stops reading from connections that would add more. It still serves the read requests that it can answer at once. If
-//! unsent responses and incomplete requests use too much memory, the shard closes the connection with the largest
-//! backlog.
+//! **Shard-wide limits.** [`Load`] sets limits that all connections of a shard share. If too many requests wait for the
+//! disk, the shard stops reading from connections that send more such requests. It still serves the read requests that
+//! it can answer at once.
+//!
+//! If unsent responses and partly received requests use too much memory, the shard closes the connection with the
+//! largest backlog.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -60,10 +62,11 @@ pub(super) const OUT_REUSE_BYTES: usize = 64 << 10;
 /// bytes.
 pub(super) const QUEUE_PAUSE_BYTES: usize = 4 << 20;
 
-/// The shard stops reading from a connection that has this many queued read requests. Reads are queued while they wait
-/// for an earlier write. When that write completes, the shard answers them all at once, even if the client is not
-/// reading its responses. Each response can hold a znode of the maximum size, so this limit bounds the memory that they
-/// need.
+/// The shard stops reading from a connection that has this many queued read requests. A read request is queued while it
+/// waits for an earlier write.
+///
+/// This limit bounds the memory for the responses. When the write completes, the shard answers all queued reads at
+/// once, even if the client is not receiving. Each of these responses can hold a znode of the maximum size.
 ///
 /// Reads that may take a long time ([`read::is_long`]) are never queued: see [`Connection::waits_with_long_read`].
 pub(super) const WAITING_READS_MAX: usize = 64;
@@ -349,10 +352,12 @@ impl Connection {
         }
     }
 
-    /// Whether to treat the client as alive while its request waits for the server to renew its lease. Some clients do
-    /// not ping while they wait for a response, so the server tolerates silence for one session timeout. After that,
-    /// the client counts as alive only if it sends new data. Otherwise a dead client would keep its session and its
-    /// locks.
+    /// Whether the client counts as alive while its request is held back. The server holds requests back until its own
+    /// lease is renewed.
+    ///
+    /// Some clients do not ping while they wait for a response. So for one session timeout, even a silent client counts
+    /// as alive. After that, it counts as alive only if it sends new data. Without this time limit, a dead client would
+    /// keep its session and its locks.
     pub(super) fn is_alive_while_held(&mut self, now: Instant) -> bool {
         let timeout_ms = u128::from(self.timeout_ms.unsigned_abs());
         self.held_since.is_some_and(|since| self.has_unread_news() || now.since(since).as_millis() <= timeout_ms)
@@ -371,9 +376,9 @@ impl Connection {
         is_new.then_some(ShardItem::Heard { connection: self.id, session: self.session, at: self.heard })
     }
 
-    /// The unanswered requests, in arrival order. The first one is normally a write, because a read is queued only to
-    /// wait for an earlier write. The exception is a connection that waits for postponed changes to fire
-    /// (`is_postponed`). Its queue can start with a read.
+    /// The unanswered requests, in arrival order. The first one is normally a write, because a read normally has to
+    /// wait only for an earlier write. But the first one can be a read while `is_postponed` is set. That read waits
+    /// until the shard has fired the watch events that it postponed.
     pub(super) fn queue(&self) -> &VecDeque<Queued> {
         &self.queue
     }
@@ -431,8 +436,9 @@ impl Connection {
         self.enqueue(Queued::Write { xid, op, len: body_len + self.identities.bytes(), received });
     }
 
-    /// Returns the next bytes for the socket: plaintext responses or TLS records. The call may first copy shared watch
-    /// events into the output. It counts the copied events as sent in `stats`.
+    /// Returns the next bytes for the socket: plaintext responses or TLS records. The connection may have pending watch
+    /// events in a buffer that it shares with other connections. If those events are next to be sent, this call first
+    /// copies some or all of them into the output. It counts the copied events as sent in `stats`.
     pub(super) fn unsent(&mut self, auth: &auth::Options, stats: &mut ShardStats) -> &mut Vec<u8> {
         if self.deferred.is_some() {
             let copied = Deferred::advance(&mut self.deferred, &mut self.out, &self.identities, auth);

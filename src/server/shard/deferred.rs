@@ -31,8 +31,9 @@ const SLICE_BYTES: usize = 16 << 10;
 /// that the client has.
 const SLICE_LOOKUPS: usize = 64;
 
-/// The encoded events of one burst (a group of changes whose watches fire together). The block counts once towards the
-/// shard's [`Load`], however many watchers share it. It is freed when the last watcher has copied its events.
+/// Holds the encoded events of one burst. A burst is a group of changes whose watches fire together. Many watchers can
+/// share the block, but its size is added to the shard's [`Load`] only once. The block is freed when the last watcher
+/// has copied its events.
 #[derive(Debug)]
 pub(super) struct Block {
     frames: Vec<u8>,
@@ -99,7 +100,8 @@ pub(super) struct Copied {
     pub(super) bytes: u64,
 }
 
-/// Copies watch events for one connection. It counts bytes and ACL lookups, to limit the work between two yields.
+/// One round of copying watch events into a connection's output. The round counts its bytes and ACL lookups, so that it
+/// can stop at a limit and let other tasks run.
 struct Slice<'a> {
     identities: &'a [Id<'a>],
     auth: &'a auth::Options,
@@ -138,9 +140,9 @@ impl Slice<'_> {
     }
 }
 
-/// Queued output of a connection, which must be sent before the connection's `out` buffer. The queue consists of pieces
-/// and is never empty. A piece is either plain bytes for this connection, or a reference to watch events that several
-/// connections share.
+/// A queue of output that a connection must send before it sends its `out` buffer. The queue is never empty, and its
+/// entries are called pieces. A piece holds either plain bytes for this connection, or a reference to watch events that
+/// several connections share.
 #[derive(Debug)]
 pub(super) struct Deferred {
     /// The next bytes to send.
@@ -154,8 +156,8 @@ pub(super) struct Deferred {
 }
 
 impl Deferred {
-    /// Whether copying this output's shared events may take more than one slice. This is the case if the blocks that
-    /// hold these events exceed `SLICE_BYTES` in total.
+    /// Whether the connection's task may have to yield before it has copied all queued watch events. The task yields
+    /// after about `SLICE_BYTES`, so this function compares that limit with the size of the events' shared blocks.
     pub(super) const fn is_long(&self) -> bool {
         self.pinned > SLICE_BYTES
     }

@@ -18,13 +18,14 @@ use super::connection::Stage;
 use super::deferred::{Block, Deferred};
 use super::{LENGTH_FIELD_LEN, State};
 
-/// Limits how many bytes the shard copies for watch events in one turn. Until the turn's output reaches this size, each
-/// watcher gets its own copy of an event. After that, the shard encodes each event once, and the watchers share it.
-/// Copying this many bytes takes about 3 ms.
+/// Limits how many bytes the shard copies for watch events in one turn. Copying this many bytes takes about 3 ms. Until
+/// the turn's output reaches this size, each watcher gets its own copy of an event. After that, the shard encodes each
+/// event once, and the watchers share it.
 const COPIED_BYTES_MAX: usize = 512 << 10;
 
-/// Once a turn has visited this many watches, the remaining changes fire in bursts instead of one by one.
-/// `COPIED_BYTES_MAX` alone would not limit the work, because visiting a watch takes time even if it produces no event.
+/// Once a turn has visited this many watches, the shard fires the watches of the remaining changes in groups (bursts).
+/// This limit is needed in addition to `COPIED_BYTES_MAX`, because visiting a watch takes time even if it produces no
+/// event.
 const STEPS_MAX: usize = 16 << 10;
 
 /// The size of an event's frame without its path.
@@ -73,7 +74,7 @@ impl FanOut<'_> {
         Self { allowance, hearers: Hearers::default(), hearing: Vec::new(), pending: None }
     }
 
-    /// From now on, fires watches in bursts. Without this call, changes fire their watches one by one until the turn
+    /// Switches to firing watches in bursts right away. Without this call, the switch happens only when the turn
     /// reaches its work limit.
     pub(super) fn use_bursts(&mut self) {
         self.pending.get_or_insert_default();
@@ -87,8 +88,9 @@ struct Pending<'c> {
     /// For each event in `burst`, the change that caused it.
     changes: Vec<&'c Change>,
     path_bytes: usize,
-    /// The total size in bytes of the events that were copied to a watcher early, before the burst fired. This happens
-    /// when the watcher's client is about to get a response, because the client must receive its events first.
+    /// How many bytes of events have already been copied from `burst` to individual watchers. A client must receive its
+    /// events before its next response. So a watcher that is about to get a response receives a copy early, before the
+    /// burst fires.
     taken_bytes: usize,
 }
 
@@ -134,9 +136,9 @@ impl State {
     #[inline]
     pub(super) fn tell_pending(&mut self, options: &ShardOptions, fan_out: &mut FanOut<'_>, watcher: Watcher) {
         let Some(pending) = &mut fan_out.pending else { return };
-        // This function gives the watcher its own copy of the events, which gets expensive with many watchers. So once
-        // these copies exceed the size limit, fire the burst for all watchers instead. The watchers can then share the
-        // events.
+        // Each watcher that is served here gets its own copy of the events, which is expensive with many watchers. Once
+        // the copies total more than `COPIED_BYTES_MAX`, fire the burst for all watchers instead, so that they share
+        // one copy.
         if pending.taken_bytes > COPIED_BYTES_MAX {
             return self.fire_pending(options, fan_out);
         }
@@ -155,9 +157,9 @@ impl State {
         for (at, change) in pending.changes.iter().enumerate() {
             self.count_watchers(change, fired.count(at));
         }
-        // A watcher that has no event in common with other watchers gets copies of its events. All other watchers get a
-        // reference to one shared block of events. A reference keeps the whole block in memory, so it pays off only for
-        // shared events.
+        // Each watcher gets either copies of its events or a reference to one shared block of events. A reference keeps
+        // the whole block in memory, so it pays off only if several watchers need the same event. A watcher that has no
+        // event in common with any other watcher therefore gets copies.
         let shared = fired.shared();
         for (watcher, events) in fired.watchers.extract_if(.., |(_, events)| *events & shared == 0) {
             positions(events).for_each(|at| self.tell(options, pending.changes[at], watcher, &mut fan_out.hearers));
@@ -203,7 +205,7 @@ impl State {
         }
     }
 
-    /// Adds the number of a change's watchers to the metrics. A change without watchers is not counted.
+    /// Records in the metrics how many watchers `change` has. Records nothing if it has none.
     fn count_watchers(&mut self, change: &Change, watchers: u64) {
         let measure = match change.event {
             _ if watchers == 0 => return,

@@ -1,9 +1,9 @@
 //! Answers four-letter commands. A shard answers at once if it has the data. Otherwise it asks the replica, which
 //! collects the data from every shard.
 //!
-//! A helper thread builds output that is long or needs file access, so that the shard's clients are not delayed. While
-//! the helper runs a command, further requests for that command wait. When the helper finishes, the command runs once
-//! more, and all waiting requests get that output (see [`super::askers`]).
+//! If a command's output is long or needs file access, a helper thread builds it. That way the shard's clients are not
+//! delayed. New requests for the same command wait until the helper has finished. The command then runs once more, and
+//! the waiting requests share its output (see [`super::askers`]).
 
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -26,8 +26,8 @@ use super::gathering::{Gathering, ShardPart, mode};
 use super::watch_list::WatchList;
 use super::{Shard, SharedCounts, State, ToShardInbox};
 
-/// The number of copies of a watch list that exist in memory while the list is being formatted. Together, these copies
-/// must fit within the memory limit for unsent responses.
+/// Formatting a watch list keeps this many copies of it in memory at once. All copies together must fit within the
+/// memory limit for unsent responses. So the maximum size of a list is that limit divided by this number.
 const LISTING_COPIES: usize = 4;
 
 /// Whether the command's output must be built on a helper thread.

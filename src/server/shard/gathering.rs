@@ -195,8 +195,8 @@ impl Gathering {
     }
 }
 
-/// The gathered reports that have type `T`. There are several types: each shard sends a [`ShardPart`], and the
-/// replica's thread adds its own measurements.
+/// Returns only those reports in `gathered` that have type `T`. The reports differ in type: each shard sends a
+/// [`ShardPart`], while the replica's thread sends its own measurements.
 fn parts<T: 'static>(gathered: &Gathered) -> impl Iterator<Item = &T> {
     gathered.parts.iter().filter_map(|part| part.0.downcast_ref())
 }

@@ -1,18 +1,18 @@
 //! Scheduling and eviction of a shard's TLS handshakes.
 //!
-//! A step of a handshake takes about a millisecond, because the server creates a signature or verifies the client's
-//! certificate. If hundreds of such steps ran without a break, they would delay the clients that are already connected.
-//! So a shard runs the steps in time slices, and lets all other ready tasks run after each slice. The steps run in the
-//! order in which the clients' messages arrived. On a busy shard the time slice is longer, so that handshakes get about
-//! a fifth of the core.
+//! A shard runs handshakes in time slices, so that they do not delay the clients that are already connected. One step
+//! of a handshake takes about a millisecond, because the server creates a signature or verifies the client's
+//! certificate. Hundreds of steps without a break would therefore block the shard for too long.
+//!
+//! After each slice, the shard lets all other ready tasks run. A busy shard uses longer slices, so that handshakes
+//! still get about a fifth of the core. The steps run in the order in which the clients' messages arrived.
 //!
 //! A time slice ends after a certain time, not after a certain number of steps. Steps are a poor measure of work. For
 //! example, a client that sends its messages byte by byte causes many steps, but hardly any work.
 //!
 //! A client that stalls in its handshake does not delay the others, but it counts towards `outstandingHandshake.limit`.
-//! At that limit, the server can evict a stalled client to make room for a new one. It evicts the client that has been
-//! stalled the longest. A client counts as stalled until it has sent a complete message; a partial message is not
-//! enough.
+//! At that limit, the server can evict a stalled client to make room for a new one. It chooses the client that has kept
+//! it waiting longest for a handshake message. Sending only part of the message does not reset that waiting time.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -31,15 +31,16 @@ use crate::time::Instant;
 /// longer than any network round trip.
 const MESSAGE_MAX: Duration = Duration::from_secs(1);
 
-/// Minimum time slice for handshake steps. Computing a signature takes longer than this, so other tasks run after each
-/// signature. Buffering a partial message takes far less, so many such cheap steps fit into one slice.
+/// Minimum time slice for handshake steps. The value lies between the durations of an expensive step and a cheap one.
+/// Computing a signature takes longer, so other tasks run after each signature. Buffering a partial message takes far
+/// less time, so many such steps fit into one slice.
 const WORK_MIN: Duration = Duration::from_micros(200);
 
 /// Maximum time slice for handshake steps. All other tasks wait during a slice, so it adds to their latency.
 const WORK_MAX: Duration = Duration::from_millis(4);
 
-/// The ratio between the time for other tasks and the time for TLS handshakes on a busy shard. With a larger ratio,
-/// handshakes would be too slow: clients that fail over to a busy shard would time out.
+/// On a busy shard, the time for other tasks divided by the time for TLS handshakes. With a larger ratio, handshakes
+/// would be so slow that clients would time out when they fail over to this shard.
 const TIME_OF_OTHERS: u32 = 4;
 
 #[derive(Default)]
@@ -106,15 +107,16 @@ impl Handshakes {
         let done = step();
         self.worked.set(self.worked.get() + clock::now().since(begun));
         if self.worked.get() >= self.work_max.get().max(WORK_MIN) {
-            // Pause in a separate task, so that this handshake can first send the response that its client waits for.
+            // The time slice is used up, so the next handshake must wait. Pause in a separate task, which keeps `place`
+            // at the front of the queue. The current handshake can then send its response without delay.
             spawn_local(pause(place));
         }
         done
     }
 
-    /// Reads the client's next bytes. `waited` is how long the server has already waited for the current handshake
-    /// message. During the read, the server may close this connection to [make room](Self::give_way) for another
-    /// handshake.
+    /// Reads the client's next bytes, and adds the time spent waiting to `waited`. That parameter holds the total wait
+    /// for the current handshake message. If the wait gets long, the server may close this connection to [make
+    /// room](Self::give_way) for another handshake.
     pub(super) async fn read(
         &self,
         stream: &Rc<Stream>,
@@ -129,8 +131,8 @@ impl Handshakes {
         read
     }
 
-    /// Closes the connection whose client has kept the server waiting longest for a handshake message. Does nothing if
-    /// that wait is shorter than [`MESSAGE_MAX`]. Returns whether it closed a connection.
+    /// Closes the connection of the client that has kept the server waiting longest for a handshake message. Does
+    /// nothing if that wait is shorter than [`MESSAGE_MAX`]. Returns whether it closed a connection.
     pub(super) fn give_way(&self) -> bool {
         let mut silent = self.silent.borrow_mut();
         let Some(longest) = silent.first_entry() else { return false };

@@ -14,8 +14,9 @@ const BYTES_MAX: usize = 128 << 10;
 // The leader must accept all identities that a learner forwards.
 const _: () = assert!(BYTES_MAX <= quorum::IDENTITIES_BYTES_MAX);
 
-/// The error when a connection has too many identities. Their total size must not exceed [`BYTES_MAX`]. Their number is
-/// limited too, because a leader of an earlier release disconnects a learner that forwards too many.
+/// The error when a connection's identities are too large or too many. Their total size must not exceed [`BYTES_MAX`].
+/// Their number is limited for compatibility: a leader that runs an earlier release disconnects a learner that forwards
+/// too many identities.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct TooMany {
     /// Whether this is the connection's first rejection. Only the first is logged, because a client may retry forever.
@@ -85,8 +86,9 @@ mod tests {
         vec![Id::new("digest", format!("{user}:D/InIHSb7yEEbrWz8b9l71RjZJU="))]
     }
 
-    /// The limit on identities must allow a thousand credentials. If the server rejects a credential, the client
-    /// reconnects and sends all its credentials again (python-zk/kazoo#172).
+    /// One connection must be able to add a thousand credentials without reaching the limit on identities. A client
+    /// cannot recover from a rejected credential: it reconnects, sends all its credentials again, and is rejected again
+    /// (python-zk/kazoo#172).
     #[test]
     fn a_gateway_may_have_a_thousand_credentials() {
         let mut identities = Identities::new(vec![Id::new("ip", "10.0.0.1")]);

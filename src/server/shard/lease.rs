@@ -29,9 +29,11 @@ pub(in crate::server) struct Lease {
 }
 
 impl Lease {
-    /// Extends the lease, and returns whether the shards must be woken. The replica must send its queued messages to
-    /// the shards before it calls this function. A shard can then process those messages before it uses the new lease.
-    /// For example, the shard must first learn which sessions were closed.
+    /// Extends the lease, and returns whether the shards must be woken.
+    ///
+    /// The replica must send its queued messages to the shards before it calls this function. A shard needs those
+    /// messages before it answers clients under the new lease. For example, they tell the shard which sessions were
+    /// closed.
     pub(in crate::server) fn grant(&self, until: Instant) -> bool {
         self.until.store(until.0, Ordering::SeqCst);
         self.is_awaited.load(Ordering::SeqCst) && self.is_awaited.swap(false, Ordering::SeqCst)
@@ -51,8 +53,9 @@ impl Lease {
 }
 
 impl State {
-    /// The lease that a shard starts with after a role change. On a leader or learner it is already expired, so the
-    /// shard must fetch the current lease. In the other roles it never expires.
+    /// The initial value of a shard's copy of the lease after a role change. A leader or learner starts with an expired
+    /// copy, which forces the shard to fetch the current lease. The other roles need no lease, so their copy never
+    /// expires.
     pub(super) const fn first_lease(standing: Standing) -> Instant {
         match standing {
             Standing::Leading | Standing::Following | Standing::Observing => Instant(0),
@@ -60,8 +63,8 @@ impl State {
         }
     }
 
-    /// Counts this turn's responses towards the memory limit for unsent responses. They stay in memory because they
-    /// cannot be sent until the lease is renewed.
+    /// Counts this turn's responses towards the memory limit for unsent responses. Called while the lease is expired.
+    /// The shard cannot send the responses until the lease is renewed, so they stay in memory.
     pub(super) fn book_held_back(&mut self, options: &ShardOptions) {
         if self.turn.bytes == 0 {
             return;

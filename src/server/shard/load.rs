@@ -21,7 +21,8 @@ pub(super) struct Load {
     /// The size of the requests that remain in the buffers of closed connections. These bytes count here, and not in
     /// `held`, until the connection's task frees them.
     pub(super) unfreed: Cell<usize>,
-    /// The reference count of each ACL that unsent watch events keep in memory. The key is the ACL's memory address.
+    /// Unsent watch events keep ACLs in memory. This map holds a reference count for each such ACL, keyed by the ACL's
+    /// memory address.
     acl_holders: RefCell<BTreeMap<usize, usize>>,
     held_max: usize,
     /// `held_by_all` is the sum of `held` over all shards. `held_by_all_max` is the limit for that sum.
@@ -52,21 +53,23 @@ impl Load {
         self.held.get() > self.held_max && self.held_by_all.load(Ordering::Relaxed) > self.held_by_all_max
     }
 
-    /// Whether the shard may keep reading and buffering requests for a connection whose requests are paused. A shard
-    /// that exceeds its memory limit may have to close connections. Reading ahead must never cause that, so it stops at
-    /// half of the limit.
+    /// Whether the shard may read ahead, which means buffering further requests from a paused connection. A shard that
+    /// exceeds its memory limit may have to close connections. To avoid that, the shard stops reading ahead at half of
+    /// the limit.
     pub(super) fn allows_reading_ahead(&self) -> bool {
         self.held.get() < self.held_max / 2
     }
 
-    /// Whether closed connections still hold too much memory in their input buffers. If so, the shard pauses reading
-    /// incomplete requests, so that the tasks of the closed connections can free those buffers.
+    /// Whether closed connections still hold too much memory in their input buffers. If so, an open connection must
+    /// yield before it reads more of an incomplete request. The tasks of the closed connections can then run and free
+    /// their buffers.
     pub(super) fn awaits_freeing(&self) -> bool {
         self.unfreed.get() > self.held_max / 16
     }
 
-    /// Records that unsent events keep `acl` in memory. Each ACL is counted only once, no matter how many events refer
-    /// to it. Returns the number of bytes that this call added to the load.
+    /// Adds the size of `acl` to the shard's load, because an unsent watch event keeps that ACL in memory. Each ACL is
+    /// counted only once, no matter how many events refer to it. Returns the number of bytes added, which is 0 if the
+    /// ACL was already counted.
     pub(super) fn hold_acl(&self, acl: &Arc<AclEntry>) -> usize {
         let mut all = self.acl_holders.borrow_mut();
         let holders = all.entry(Arc::as_ptr(acl).addr()).or_default();

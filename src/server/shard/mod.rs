@@ -3,19 +3,22 @@
 //! Three kinds of task do most of the work: one reader per connection ([`serve`]), the inbox task ([`publish`]), and a
 //! ticker. The inbox task receives the replica's batches.
 //!
-//! No task holds a borrow of the state across an await. So two sequences are atomic without a lock: "read and set a
-//! watch" and "fire the events, then respond". The only exception is a batch that triggers very many watches. The shard
-//! handles such a batch in slices, and the affected connections wait meanwhile ([`postponed`]).
+//! The tasks share the shard's state without a lock, and never borrow it across an await. This makes two operations
+//! atomic. The first is to run a read and set its watch. The second is to fire a write's watch events and then respond
+//! to the write.
 //!
-//! Output is batched per turn. The writes of all connections go to the replica in one message, and each connection's
-//! responses are sent with one system call.
+//! The only exception is a batch that triggers very many watches. The shard handles such a batch in slices, and the
+//! affected connections wait meanwhile ([`postponed`]).
+//!
+//! The shard collects its output during each turn of its event loop. It then passes the write requests of all
+//! connections to the replica in one message. It sends each connection's responses with one system call.
 //!
 //! **Consistency across shards.** Once one client has seen a write, the clients of all other shards must see it too.
-//! The first client might tell them about the write. So the shards share one zxid ([`SharedCounts::newest`]). It
-//! identifies the newest version that any shard may have shown to a client.
+//! The reason is that clients can tell each other about the write outside ZooKeeper. So the shards share one zxid
+//! ([`SharedCounts::newest`]). It identifies the newest version that any shard may have shown to a client.
 //!
-//! No shard reads from an older version. A shard that lags first processes the replica's messages, and only then
-//! answers requests ([`Shard::catch_up`]).
+//! No shard answers a read from a version older than that zxid. If a shard lags behind, it processes the replica's
+//! messages before it answers requests ([`Shard::catch_up`]).
 
 mod ahead;
 mod askers;
@@ -111,9 +114,11 @@ const INBOX_TAKE_MAX: usize = 256;
 /// resumes when the batch is sent.
 const OUTGOING_PAUSE_BYTES: usize = 16 << 20;
 
-/// Limits how many connections may copy [shared events](deferred) before the shard polls for I/O again. Each connection
-/// copies one slice of its events at a time. Without this limit, every poll would wait until all watchers had copied a
-/// slice. That would delay other clients' writes, because each write needs several polls to complete.
+/// The maximum number of connections that may copy [shared events](deferred) into their output between two polls for
+/// I/O. Each of them copies one slice of its events.
+///
+/// Without this limit, the shard would poll only after every watcher had copied a slice. That would delay other
+/// clients' writes, because each write needs several polls to complete.
 const COPIERS_MAX: usize = 16;
 
 /// A message to a shard.
@@ -219,9 +224,9 @@ pub(super) struct Shard {
     inbox: RefCell<Inbox>,
     /// TLS handshakes in progress.
     handshakes: Rc<Handshakes>,
-    /// Keeps the copying of shared watch events from delaying I/O. Before a writer task copies its next slice of
-    /// events, it takes one of the [`COPIERS_MAX`] permits and yields. So only that many tasks copy a slice between two
-    /// polls for I/O.
+    /// Limits how many writer tasks copy shared watch events between two polls for I/O, so that copying cannot delay
+    /// I/O. A writer task copies these events in slices. Before each slice, it takes one of the [`COPIERS_MAX`] permits
+    /// and yields.
     copiers: Semaphore,
 }
 
@@ -246,9 +251,9 @@ struct State {
     watches: WatchTable,
     /// Changes that `version` contains, but whose watches have not all fired.
     postponed: Option<Box<Postponed>>,
-    /// Whether the task that fires the watches of the postponed changes is running. After the last change, the task
-    /// yields once more, so that the connections that waited for those changes can run. During that yield, this flag
-    /// stays set and keeps the shard from postponing new changes.
+    /// Whether `fire_postponed` is running. That task fires the watches of the postponed changes. After the last
+    /// change, it yields once more, so that the connections that waited for those changes can run. The flag stays set
+    /// during that yield, which keeps the shard from postponing new changes.
     has_slice_task: bool,
     connections: Slots<Connection>,
     /// The next batch for the replica.
@@ -371,9 +376,9 @@ impl Shard {
         }
     }
 
-    /// Waits until this shard has caught up with the other shards, and processes the replica's messages meanwhile. The
-    /// goal is the newest version that any shard has at the start of the call. Call this function after reading
-    /// requests and before answering them. Returns whether it had to wait.
+    /// Waits until this shard has the newest tree version that any shard had when the call began. It processes the
+    /// replica's messages while it waits. Call this function after reading requests and before answering them. Returns
+    /// whether it had to wait.
     async fn catch_up(self: &Rc<Self>) -> bool {
         if !self.is_behind() {
             return false;
@@ -388,8 +393,9 @@ impl Shard {
         }
         let caught_up = poll_fn(|cx| {
             let state = &mut *self.state.borrow_mut();
-            // Wait for `goal` or `newest`, whichever is lower. A role change during the wait can lower `newest` below
-            // `goal`. No shard serves the version `goal` after that, so this shard need not reach it.
+            // Normally this shard waits until its version reaches `goal`. But a role change during the wait can roll
+            // `newest` back to an older zxid. No shard serves the version `goal` after that, so it is enough to reach
+            // `newest`.
             if state.is_stopping || state.version.zxid().0 >= goal.min(self.shared.newest.load(Ordering::SeqCst)) {
                 return Poll::Ready(());
             }
@@ -516,8 +522,9 @@ impl Shard {
                 state.make_room(&self.options);
                 self.report_watch_bytes(state);
                 state.close_left(now, Duration::from_millis(u64::from(self.options.tick_ms)));
-                // A very late tick means that the process or machine was paused. Skip the timeouts until the next tick,
-                // so that pending input is read first.
+                // Do not close silent connections on a very late tick. Such a tick means that the process or machine
+                // was paused, so the clients' messages may still be unread. The next tick checks the timeouts, after
+                // that input has been read.
                 if now.since(last) <= period + patience / 2 && !state.keeps_readers_waiting() {
                     state.close_silent(now, patience);
                 }
@@ -670,8 +677,8 @@ impl State {
         }
     }
 
-    /// Closes idle connections whose session moved to another server at least `patience` ago. A connection that is not
-    /// idle needs no such timeout, because its first request after the move closes it.
+    /// Closes connections whose session moved to another server at least `patience` ago. This timeout matters only for
+    /// idle clients. If a client sends a request after the move, that request already closes its connection.
     fn close_left(&mut self, now: Instant, patience: Duration) {
         for (_, connection) in self.connections.iter_mut() {
             if matches!(connection.stage, Stage::Left(since) if now.since(since) >= patience) {
@@ -686,8 +693,9 @@ impl State {
         let (connections, dirty) = (&mut self.connections, &mut self.dirty);
         let connection = connections.get_mut(id.slot).filter(|connection| connection.id == id);
         let Some(connection) = connection.filter(|connection| connection.stage != Stage::Ending) else { return };
-        // A shard whose lease has expired (`is_silent`) must not send responses, and normally holds them back. This
-        // connection is closing, so the shard discards its responses instead.
+        // If the shard's lease has expired (`is_silent`), close the connection at once and discard its responses.
+        // Without a lease, the shard must not send responses. It would normally keep them until the lease is renewed,
+        // but a closing connection does not wait for that.
         if self.is_silent || connection.is_writing || !connection.has_unsent() {
             return connection.give_up();
         }
@@ -707,8 +715,8 @@ impl State {
         (self.lease, self.is_silent) = (Self::first_lease(standing), false);
         self.since = clock::now();
         self.version = version;
-        // Discard the postponed changes. This also drops the responses that wait for those changes, but the affected
-        // connections are closed below anyway.
+        // Discard the changes whose watches have not fired yet, and the responses that wait for them. Losing those
+        // responses is harmless, because their connections are closed below.
         self.postponed = None;
         for (_, connection) in self.connections.iter_mut() {
             if connection.stage != Stage::Word {
@@ -726,8 +734,8 @@ impl State {
                     // Count the client as alive: its pings stay unread while the shard waits for the disk or the lease.
                     connection.heard = now;
                 } else if connection.back_pressure().has_unread_heartbeat(|| connection.has_unread_news()) {
-                    // Count the client as alive. Back-pressure keeps the shard from reading its requests, but new data
-                    // has arrived on its socket.
+                    // New data has arrived on the socket, so count the client as alive. The shard is not reading this
+                    // data yet, because of back-pressure.
                     connection.heard = now;
                 }
                 items.extend(connection.unheard());
@@ -745,10 +753,11 @@ impl State {
     /// Closes connections that have been silent for too long. A connection without a session may be silent for
     /// `patience`. A connection with a session may be silent for the session timeout plus `patience`.
     ///
-    /// A connection with a session needs this limit because its client may move to another server without a visible
-    /// disconnect. The replica closes a connection when its session expires, but this session stays alive on the other
-    /// server. The old connection would therefore stay open forever and count towards `maxClientCnxns`. This function
-    /// closes the connection without notifying the replica, so the session continues.
+    /// Session expiry alone would not close every dead connection. A client may move its session to another server
+    /// without a visible disconnect here. The session then never expires, so its old connection would stay open forever
+    /// and count towards `maxClientCnxns`.
+    ///
+    /// This function does not notify the replica when it closes a connection, so the session continues.
     fn close_silent(&mut self, now: Instant, patience: Duration) {
         for (_, connection) in self.connections.iter_mut() {
             let session_timeout = Duration::from_millis(u64::from(connection.timeout_ms.unsigned_abs()));

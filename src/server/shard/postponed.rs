@@ -14,9 +14,9 @@
 //! - Its next request is `setWatches`. Or the connection has more watches than the shard has time to check
 //!   ([`LOOKUPS_MAX`]), so the shard assumes that it is affected.
 //!
-//! An affected connection is *held*: the shard starts none of its new requests until all postponed changes have fired.
-//! The connection still gets responses to its earlier writes and queued reads. The slices produce these responses in
-//! the same order as if nothing had been postponed.
+//! An affected connection is *held*: the shard starts no new request from it until all postponed changes have fired.
+//! The connection still gets responses to the writes and reads that it had already queued. The shard sends them while
+//! it works through the slices, in the same order as if nothing had been postponed.
 //!
 //! Postponing helps with a short burst of work, but not with a lasting overload. Under overload, postponed batches
 //! would use ever more memory, and held connections would wait ever longer. Two rules prevent this:
@@ -49,16 +49,18 @@ use crate::wire::header::RequestHeader;
 use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
 
-/// The backlog is measured in changes, and every `CHANGE_BYTES` bytes of znode data count as one extra change. The data
-/// counts because it stays in memory until its change has fired the watches.
+/// The amount of znode data that counts as one extra change in the backlog of postponed changes. The backlog's size is
+/// mainly its number of changes. But a change also keeps its data in memory until it has fired its watches, so the data
+/// counts too.
 const CHANGE_BYTES: usize = 1024;
 
 /// The maximum number of changes in one slice. Even a change without watchers takes some time.
 const SLICE_CHANGES: usize = 16 << 10;
 
-/// Limits the work of finding the affected connections. To check a connection, the shard looks up each of its watches
-/// in the changed paths. The shard may do this many lookups (about 2 ms) after each slice or new batch. After that, it
-/// treats every unchecked connection with more than [`FREE_LOOKUPS`] watches as affected.
+/// The number of watches that the shard may check after each slice or new batch (about 2 ms of work). These checks find
+/// the connections that watch a changed path. Once this budget is used up, the shard checks only [`FREE_LOOKUPS`]
+/// watches per connection. If an unchecked connection has more watches than that, the shard assumes that the connection
+/// is affected.
 const LOOKUPS_MAX: usize = 16 << 10;
 
 /// The shard checks this many watches of each connection without counting them towards [`LOOKUPS_MAX`]. A connection
@@ -75,8 +77,8 @@ pub(super) struct Postponed {
     held: Vec<ConnectionId>,
     /// See [`LOOKUPS_MAX`].
     lookups_left: usize,
-    /// How many changes new batches have added to the backlog since the shard began to postpone. A change with a large
-    /// amount of data counts as several changes ([`CHANGE_BYTES`]).
+    /// The number of changes in the batches that arrived after the shard began to postpone watches. A change with a
+    /// large amount of data counts as several changes ([`CHANGE_BYTES`]).
     added_changes: usize,
 }
 
@@ -85,7 +87,7 @@ struct Unfinished {
     published: Arc<Published>,
     /// The segment's index in `published`.
     index: usize,
-    /// The responses in this segment that must wait because their connections are held (see the module documentation).
+    /// The responses in this segment that cannot be sent yet, because the postponed changes affect their connections.
     replies: Vec<Reply>,
     progress: Progress,
 }
@@ -122,9 +124,10 @@ impl Postponed {
         self.serve_or_hold(connection, watches, is_affected)
     }
 
-    /// Returns whether the connection may be served now. If not, the connection is held: it waits until all postponed
-    /// changes have fired. A connection is held if it watches a changed path. The caller can also hold it by setting
-    /// `is_affected`, when the changes affect the request at hand.
+    /// Returns whether the connection may be served now. A connection must wait if it watches a path that a postponed
+    /// change affects. It must also wait if `is_affected` is true, which means that a postponed change affects its
+    /// current request. In both cases, this function holds the connection until the watches of all postponed changes
+    /// have fired.
     fn serve_or_hold(&mut self, connection: &mut Connection, watches: &WatchTable, is_affected: bool) -> bool {
         if !connection.is_postponed && (is_affected || self.affects_watches(connection.id, watches)) {
             connection.is_postponed = true;
@@ -171,10 +174,14 @@ impl Shard {
             self.slow_down(published);
         }
         let state = self.state.borrow();
-        // The batch needs no limit while the `fire_postponed` task is running. Usually some changes are still
-        // postponed, so the whole batch is postponed after them anyway. If none are left, the task has just released
-        // the held connections. A limit could then postpone new changes, and hold those connections again before they
-        // have run.
+        // Do not limit the work on this batch while the `fire_postponed` task is running. There are two cases.
+        //
+        // Usually, earlier changes are still postponed. The whole batch is then postponed too, so a limit would have no
+        // effect.
+        //
+        // Otherwise, the task has just fired the last postponed change and released the connections that waited for it.
+        // Those connections must now get a chance to run. A limit could postpone part of this batch, and so make them
+        // wait again.
         if state.has_slice_task {
             return Allowance::UNLIMITED;
         }
@@ -185,9 +192,11 @@ impl Shard {
     }
 
     /// Keeps the backlog of postponed changes from growing without limit. This function counts the changes that new
-    /// batches add to the backlog. Once the count exceeds a threshold, the shard fires the watches of one postponed
-    /// change for every change in `published`. The threshold is half of `watch_visits_max`, which gives 65,536 changes
-    /// by default.
+    /// batches add to the backlog. The threshold for that count is half of `watch_visits_max`, or 65,536 changes by
+    /// default.
+    ///
+    /// Above the threshold, the shard must work off the backlog as fast as it grows. For example, if `published` adds
+    /// 100 changes, this function fires the watches of 100 postponed changes.
     #[cold]
     fn slow_down(self: &Rc<Self>, published: &Published) {
         let weight = |change: &Change| 1 + change.data_len as usize / CHANGE_BYTES;
@@ -202,8 +211,9 @@ impl Shard {
         }
     }
 
-    /// Postpones firing the watches for the rest of the batch. The rest begins in the segment at index `first`, at the
-    /// position `progress`. If the postponed changes do not affect a connection, it still gets its responses at once.
+    /// Postpones the watches that this batch has not fired yet. `first` is the index of the first unfinished segment,
+    /// and `progress` says how much of that segment is done. Connections that the postponed changes do not affect still
+    /// get their responses at once.
     #[cold]
     pub(super) fn postpone(
         self: &Rc<Self>,
@@ -230,9 +240,8 @@ impl Shard {
         self.state.borrow_mut().postponed = Some(postponed);
     }
 
-    /// Processes the batch's segment at `index` for the connections that the postponed changes do not affect. The shard
-    /// first switches to that segment's tree version, and then serves those connections. Returns the work that remains
-    /// for the segment.
+    /// Switches the shard to the tree version of the segment at `index`, and delivers that segment's responses. Skips
+    /// the connections that the postponed changes affect. Returns the work that remains for the segment.
     fn answer_unaffected(
         self: &Rc<Self>,
         postponed: &mut Postponed,
@@ -329,7 +338,7 @@ impl State {
     /// connection now, which discards those responses. Otherwise the shard could send them after the lease is renewed,
     /// when they are stale.
     ///
-    /// While the lease is valid, only a `Close` reply can close the connection now. It does so if the connection has no
+    /// While the lease is valid, this returns true in one case only: a `Close` reply for a connection without
     /// unanswered requests.
     fn closes_at_once(&mut self, reply: &Reply) -> bool {
         match reply.kind {

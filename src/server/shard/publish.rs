@@ -7,8 +7,8 @@
 //! A batch consists of segments. A segment is a run of consecutive writes, plus the tree version that results from
 //! them. The shard processes the segments in order.
 //!
-//! For each change in a segment, a connection gets the watch events before any later response. The queued reads run
-//! only at the end of the segment.
+//! Within a segment, the shard sends the watch events of each change before any response that follows that change. It
+//! runs the queued reads only after it has processed the whole segment.
 //!
 //! A batch's total output may not fit in memory, because thousands of clients may have queued a read of a large znode.
 //! So the shard flushes the output every [`PORTION_BYTES`], and closes connections whose backlog is too large. No other
@@ -139,8 +139,8 @@ impl Shard {
     }
 }
 
-/// Prefetches the paths of the next changes together. In a large batch none of them is in the CPU cache, so each would
-/// otherwise cause its own memory stall.
+/// Loads the paths of the next few changes into the CPU cache in one go. In a large batch, these paths are not cached
+/// yet. Without this prefetch, the CPU would wait for memory separately for each path.
 fn look_ahead(changes: &[Change]) {
     if let Some(next) = changes.first_chunk::<AHEAD_MAX>() {
         black_box(next.iter().fold(0, |seen, change| seen ^ change.path.len()));
@@ -157,9 +157,8 @@ impl State {
             }
             ReplyKind::Refused => self.refused(id),
             ReplyKind::Close => self.close_in_order(id),
-            // Close the connection without sending its final response. The lease has expired, so the shard may send
-            // nothing for now. If the shard waited for a new lease, the response could arrive long after the session
-            // has ended.
+            // The lease has expired, so close the connection without sending its final response. The shard may not send
+            // anything until it gets a new lease. By then, the session may have ended long ago.
             ReplyKind::Last(_) if self.is_silent => self.close_in_order(id),
             ReplyKind::Answer(frame) | ReplyKind::Last(frame) => {
                 // Drop the answer if the connection is closing. For example, the client may have sent this request

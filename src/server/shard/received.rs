@@ -1,8 +1,8 @@
 //! Bytes that have arrived from a client and are not handled yet.
 //!
-//! Requests are taken from the front of the buffer. The remaining bytes are moved to the front only when the handled
-//! part is at least as long as the remaining part. This keeps the cost per byte constant, however much data is queued
-//! after a slow request.
+//! Requests are taken from the front of the buffer, and a lot of data may be queued behind them. Moving the remaining
+//! data to the front after each request would be slow. So the buffer delays the move until at least half of its bytes
+//! have been handled. This keeps the cost per byte constant.
 
 /// A buffer with up to this capacity is not shrunk, even if it is mostly empty.
 const KEEP_BYTES: usize = 512 << 10;

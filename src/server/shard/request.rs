@@ -43,8 +43,8 @@ const SCHEME_LOGGED_MAX: usize = 32;
 const LEN: usize = 4;
 
 impl Shard {
-    /// Handles the requests in the buffer `received` and removes them from it. `now` is their arrival time. Stops when
-    /// the clock reaches `turn_end`. The clock is not checked before the first request.
+    /// Handles the requests in the buffer `received` and removes them from it. `now` is their arrival time. Stops early
+    /// when the clock reaches `turn_end`, but that deadline does not apply to the first request.
     pub(super) fn take(&self, slot: u32, received: &mut Received, now: Instant, turn_end: Instant) -> Flow {
         let state = &mut *self.state.borrow_mut();
         let is_held = turn_end > state.lease;
@@ -169,9 +169,9 @@ fn interruption(connection: &mut Connection) -> Option<Flow> {
     }
 }
 
-/// Decides whether a large read must wait. It waits until the connection's earlier requests have completed. If the
-/// shard is busy with large responses, the read also waits in line with other large reads. Returns `None` if the
-/// request need not wait.
+/// Decides whether the request in `frame` must wait, and returns `None` if it can run now. Only large reads have to
+/// wait. A large read first waits until the connection's earlier requests have completed. If the shard is busy with
+/// large responses, the read then waits in line with the large reads of other connections.
 fn wait_for_turn(
     connection: &mut Connection,
     rounds: &mut Rounds,
@@ -222,8 +222,8 @@ impl State {
     /// Updates the latency metrics after a group of requests has been parsed, and returns the current time. `requests`
     /// is the size of the group, and `received` is its arrival time.
     ///
-    /// At this point, the reads in the group have been answered. The other requests are waiting in `outgoing` to be
-    /// sent to the replica. `handed_before` is the index at which they start.
+    /// By now, the shard has answered the reads in the group. The group's other requests wait in `outgoing` to be sent
+    /// to the replica. The first of them is at index `handed_before`.
     fn handed_on(&mut self, handed_before: usize, requests: u64, received: Instant) -> Instant {
         let now = clock::now();
         self.stats.stages.record_n(latency::Stage::Decode, now.since(received), requests);
@@ -339,9 +339,9 @@ impl State {
     fn write(&mut self, slot: u32, header: RequestHeader, body: &[u8], now: Instant) {
         let connection = self.connections.get_mut(slot).expect("the connection being read exists");
         if self.standing == Standing::ReadOnly && header.op != OpCode::CLOSE_SESSION {
-            // Reject the write, as Apache's `ReadOnlyRequestProcessor` does. In read-only mode, the connection's queue
-            // is empty unless the client has already sent `closeSession`. A write that follows `closeSession` gets no
-            // response.
+            // Reject the write, as Apache's `ReadOnlyRequestProcessor` does. A write that follows `closeSession` gets
+            // no response. In read-only mode, only `closeSession` is ever queued, so a non-empty queue means that the
+            // client has already sent it.
             if connection.queue().is_empty() {
                 put_header_reply(&mut connection.out, header.xid, self.version.zxid(), ErrorCode::NOT_READ_ONLY);
                 connection.stats.answered(header.op, header.xid, self.version.zxid(), now);

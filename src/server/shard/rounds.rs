@@ -77,8 +77,8 @@ impl Rounds {
         turn.map(|turn| self.turns.swap_remove(turn)).is_some()
     }
 
-    /// Call this just before a connection starts to wait for a later round. `len` is the estimated size of its next
-    /// response, which determines how much of that round the connection takes up.
+    /// Records `len`, the estimated size of a connection's next response. Call this just before the connection starts
+    /// to wait for a later round. The estimate counts towards the byte budget of the round that admits the connection.
     pub(super) fn wants(&mut self, len: usize) {
         self.wanted = len;
     }
@@ -89,7 +89,8 @@ impl Rounds {
     }
 
     /// Begins the next round, and wakes as many waiting connections as the round's byte budget allows. Returns true if
-    /// it woke at least one. The caller must then begin another round after this one.
+    /// it woke a connection. In that case more connections may be waiting, so the caller must call this function again
+    /// after the round.
     fn begin(&mut self) -> bool {
         self.bytes = 0;
         self.turns.clear();
@@ -107,9 +108,11 @@ impl Rounds {
 }
 
 impl State {
-    /// Marks the round as full after a slow read has overrun its connection's time slice. If the connection has more
-    /// requests, it must now wait in line for a later round. Merely yielding would let the connection bypass the line
-    /// and run another slow read in every round.
+    /// Keeps a connection with slow reads from delaying other clients. Call this when a read has run past the end of
+    /// its connection's time slice. The current round then counts as full.
+    ///
+    /// If the connection has more requests, it must wait in line for a later round. If it only yielded, it could run
+    /// another slow read in every round, ahead of the waiting connections.
     pub(super) fn charge_overrun(&mut self, flow: Flow) -> Flow {
         self.turn.round_bytes += ROUND_BYTES;
         if flow != Flow::Yield {
@@ -161,9 +164,9 @@ impl Shard {
     }
 }
 
-/// Returns how many bytes of the round's budget a read response uses. Small responses count as 0, so they never fill a
-/// round. This keeps small reads cheap: once a round is full, every read needs a second lookup to estimate its response
-/// size.
+/// Returns how many bytes a read response takes from the round's budget. Small responses count as 0, so they never fill
+/// a round. This matters because a full round slows down every read: the shard then needs a second lookup to estimate
+/// the response size.
 pub(super) fn round_cost(len: usize, err: ErrorCode) -> usize {
     // A response counts as large if it is long enough to list `LARGE_CHILDREN` names. Each name takes at least 4 bytes,
     // for its length field.

@@ -1,6 +1,6 @@
-//! Handles a client's SASL login within its session (Apache's `ZooKeeperServer.processSasl`). A token is processed on
-//! arrival, so a successful login applies to all later requests. The response to the token waits for earlier writes,
-//! which keeps the responses in order.
+//! Handles a session's SASL requests, like Apache's `ZooKeeperServer.processSasl`. The shard processes each SASL token
+//! as soon as it arrives, so a successful login applies to all later requests. However, responses must stay in order.
+//! So the shard sends the SASL response only after it has answered the session's earlier writes.
 
 use crate::pipeline::auth;
 use crate::pipeline::auth::digest_md5::{NONCE_BYTES, Step};

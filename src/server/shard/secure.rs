@@ -51,8 +51,8 @@ enum Beginning {
 }
 
 impl State {
-    /// Closes TLS connections that have reached the safe limit on the data encrypted with one key. Their pending
-    /// requests are answered first. The clients reconnect and keep their sessions.
+    /// Closes the TLS connections whose key has encrypted as much data as is safe. The shard first answers their
+    /// pending requests. The clients then reconnect and keep their sessions.
     pub(super) fn end_worn(&mut self) {
         for (_, connection) in self.connections.iter_mut() {
             let is_open = matches!(connection.stage, Stage::Open | Stage::Finishing);
@@ -79,9 +79,9 @@ impl State {
 impl Shard {
     /// Performs the TLS handshake of a new connection, and returns whether to serve the connection.
     ///
-    /// This function may already read the start of the client's first request, and stores that in `bytes`. For a TLS
-    /// client, this is the decrypted data that followed the handshake. A unified port also accepts clients without TLS.
-    /// For such a client, `bytes` holds everything read so far.
+    /// During the handshake, this function may also read the start of the client's first request. It stores that data
+    /// in `bytes`, already decrypted. A unified port also accepts clients without TLS. For such a client, `bytes` holds
+    /// everything read so far.
     pub(super) async fn begin(&self, slot: u32, stream: &Rc<Stream>, door: Door, bytes: &mut Vec<u8>) -> bool {
         let tls = self.options.tls.as_ref().expect("a TLS port is opened only if TLS is configured");
         let Some(_place) = Permit::take(&self.shared, tls.handshakes_max, || self.handshakes.give_way()) else {

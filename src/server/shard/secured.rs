@@ -1,12 +1,14 @@
 //! Encrypts the responses of a TLS connection.
 //!
-//! Responses always collect as plaintext in `out`. They are encrypted (sealed) piece by piece when the socket is ready.
-//! So a slow client's backlog is counted in the same way with and without TLS.
+//! With or without TLS, the shard buffers responses as plaintext in `out`. It encrypts (seals) them only when the
+//! socket is ready, piece by piece. The unsent responses of a slow client are therefore counted in the same way in both
+//! cases.
 //!
-//! **Each response and each event starts a new TLS record.** A client's OpenSSL reads a whole record from the socket,
-//! and buffers the bytes that the caller did not ask for. kazoo and the C client read one response and then wait until
-//! the socket is readable. A second response in the same record would therefore stay in OpenSSL's buffer until more
-//! data arrives. The records of many responses are still sent with one system call.
+//! **Each response and each event starts a new TLS record.** Otherwise kazoo and the C client could stall. They read
+//! one response, and then wait until the socket is readable again. But their OpenSSL has already taken the whole record
+//! from the socket. A second response in that record would stay unnoticed in OpenSSL's buffer until more data arrives.
+//!
+//! The server still sends the records of many responses with one system call.
 
 use crate::tls::Session;
 use crate::tls::session::RECORD_MAX;
@@ -51,7 +53,7 @@ impl Secured {
         &mut self.sealed
     }
 
-    /// Encrypts the next piece of `plain`. A TLS record never contains bytes of two frames (responses or events).
+    /// Encrypts the next piece of `plain`. Each frame (a response or an event) starts a new TLS record.
     fn seal(&mut self, plain: &[u8]) {
         let end = plain.len().min(self.taken + SEAL_MAX);
         while self.taken < end {

@@ -177,9 +177,10 @@ impl Shard {
 
     /// Waits until the paused connection can resume.
     ///
-    /// If unsent responses are the only reason for the pause, this function keeps reading from the socket. It then also
-    /// returns after each read. These reads let the server see the client's pings. They also prevent a deadlock with a
-    /// client that sends all its requests before it reads a response.
+    /// A connection that is paused only because of unsent responses still reads from its socket. In that case, this
+    /// function also returns after each read, even though the pause has not ended. The reads let the server see the
+    /// client's pings. They also prevent a deadlock with a client that sends all its requests before it reads a
+    /// response.
     async fn pause(self: &Rc<Self>, slot: u32, stream: &Stream, is_secured: bool, received: &mut Received) {
         if let Some(connection) = self.state.borrow_mut().connections.get_mut(slot) {
             connection.set_read_ahead(received.len());
@@ -380,9 +381,9 @@ impl Shard {
         if connection.stage != Stage::Ending {
             connection.resume();
         } else if connection.stream.is_being_read() {
-            // Interrupt the reader task, so that it closes the connection. The task is waiting for input, and after
-            // `closeSession` the client may never send any. The task removes the connection and its watches first, and
-            // only then does the client see the socket close.
+            // The reader task must close the connection, but it is waiting for input. After `closeSession`, the client
+            // may never send any, so interrupt the read. The task then removes the connection and its watches before
+            // the client sees the socket close.
             connection.stream.shutdown_read();
         } else {
             connection.wake_reader();
@@ -430,9 +431,9 @@ impl Shard {
         }
     }
 
-    /// Limits how many writer tasks copy watch events between two polls for I/O. A writer task calls this before it
-    /// copies its next slice of the events that connections share. Without the limit, hundreds of tasks could each copy
-    /// megabytes without ever blocking on a socket. That would delay all other I/O.
+    /// Waits until this writer task may copy more watch events into its connection's output. Only a limited number of
+    /// tasks may copy between two polls for I/O. Without the limit, hundreds of tasks could each copy megabytes without
+    /// ever blocking on a socket. That would delay all other I/O.
     async fn wait_to_copy(&self) {
         let _permit = self.copiers.acquire().await;
         yield_now().await;

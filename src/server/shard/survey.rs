@@ -15,8 +15,8 @@ use crate::rt::executor::{spawn_local, yield_now};
 use crate::time::WallTime;
 use crate::watch::{WatchCounts, Watcher};
 
-/// The units of work in one slice, after which the task yields. Copying a short path costs about one unit, so a slice
-/// takes about 0.1 ms.
+/// How much work a survey does in one slice, before it yields to other tasks. One unit of work is roughly the cost of
+/// copying a short path. A slice takes about 0.1 ms.
 const SLICE_WORK: usize = 1024;
 
 /// Maximum total size, in bytes, of the watched paths that one survey copies from all shards.
@@ -64,8 +64,8 @@ impl Shard {
         });
     }
 
-    /// Calls `step` with 0, 1, 2 and so on, and yields between slices. `step` returns the amount of work that it has
-    /// done, or `None` at the end.
+    /// Calls `step` with 0, 1, 2 and so on, until it returns `None`. Each call returns the amount of work that it did.
+    /// Whenever the work adds up to `SLICE_WORK`, this function yields to other tasks.
     async fn in_slices(&self, mut step: impl FnMut(&mut State, u32) -> Option<usize>) {
         let mut work = 0;
         for index in 0..u32::MAX {

@@ -20,8 +20,9 @@ pub(super) struct Turn {
     pub(super) bytes: usize,
     /// The number of watches that this turn has visited while looking for watchers to notify.
     pub(super) watch_steps: usize,
-    /// The number of bytes that this turn adds to the shard's current round. The shard produces large responses in
-    /// rounds of limited size, and serves other clients in between. See [`round_cost`](super::rounds::round_cost).
+    /// The response bytes of this turn that count toward the limit of the current round. The shard produces large
+    /// responses in rounds of limited size, and serves other clients between the rounds. See
+    /// [`round_cost`](super::rounds::round_cost).
     pub(super) round_bytes: usize,
 }
 

@@ -9,8 +9,8 @@ use std::sync::atomic::Ordering;
 use super::connection::Stage;
 use super::{Shard, State};
 
-/// The memory limit for watches is this number times the limit for unsent responses. Unsent responses may use an eighth
-/// of the server's memory, so watches may use a quarter.
+/// Watches may use this many times as much memory as unsent responses. Unsent responses may use an eighth of the
+/// server's memory, so watches may use a quarter.
 const HELD_MULTIPLE: usize = 2;
 
 impl Shard {

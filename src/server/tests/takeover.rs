@@ -26,8 +26,9 @@ fn come(server: SocketAddr, session: SessionId, password: Password) -> Option<(T
     (response.timeout_ms > 0).then_some((stream, response))
 }
 
-/// Opens a session with an unpredictable password. Retries while the server still derives passwords from the session
-/// id, as Apache does. An ensemble stops doing so once all members have connected.
+/// Opens a session with an unpredictable password. At first, an ensemble derives passwords from the session id, as
+/// Apache does. It switches to unpredictable passwords once all members have connected. This function retries until
+/// that has happened.
 fn protected(server: SocketAddr) -> (TcpStream, ConnectResponse) {
     let deadline = clock::now() + PATIENCE;
     loop {
@@ -82,9 +83,9 @@ fn a_standalone_server_prevents_session_hijacking() {
 fn every_ensemble_member_prevents_session_hijacking() {
     let ensemble = Ensemble::builder(3).temporary().start().expect("starts");
     let members = [0, 1, 2].map(|index| ensemble.member(index).address());
-    // Wait until all members are serving. A member that is still synchronizing refuses every client, even one with the
-    // correct password. `members.map(protected)` does the waiting: it opens a session on every member before the loop
-    // starts.
+    // `members.map(protected)` opens a session on every member before the loop starts, so all members are serving by
+    // then. This matters because a member that is still synchronizing refuses every client, even one with the correct
+    // password.
     for (owner, ConnectResponse { session, password, .. }) in members.map(protected) {
         assert!(members.iter().all(|member| come(*member, session, apaches(session)).is_none()));
         assert!(is_served(&owner));

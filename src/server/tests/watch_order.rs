@@ -103,9 +103,11 @@ fn exchange(mut stream: &TcpStream, requests: Vec<Request>) -> Vec<Step> {
     requests.into_iter().map(step).collect()
 }
 
-/// Checks that one client received the right watch events, and returns their number. It computes the expected events by
-/// replaying the client's requests on a separate watch table. Each response has a zxid. Before that response, the
-/// client must have received the events of all changes up to that zxid, and no others.
+/// Checks that one client received the right watch events, and returns their number. The expected events come from
+/// replaying the client's requests on a separate watch table.
+///
+/// Each response carries a zxid. Before a response, the client must have received exactly the events of the changes up
+/// to that zxid.
 fn check(steps: &[Step], changes: &BTreeMap<Zxid, &[String]>) -> usize {
     let (mut table, mut seen) = (WatchTable::new(1), Zxid::ZERO);
     for Step { request, events, zxid } in steps {
@@ -175,8 +177,8 @@ fn events_and_responses_are_in_exact_order_while_changes_are_postponed() {
     run(400);
 }
 
-/// In this test, each slice fires the watches of only one change. The `multi` therefore takes tens of thousands of
-/// slices to finish.
+/// The shard fires the watches of a large `multi` in slices, and must serve unaffected clients between the slices. In
+/// this test, a slice covers only one change, so the `multi` takes tens of thousands of slices.
 #[test]
 fn an_unaffected_watcher_is_served_while_changes_are_postponed() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -184,9 +186,9 @@ fn an_unaffected_watcher_is_served_while_changes_are_postponed() {
     let [writer, affected, other] = [(); 3].map(|()| connect(&server));
     exchange(&affected, vec![Request::Watch("/0/0".to_owned(), WatchKind::Persistent)]);
     let before = exchange(&other, vec![Request::Watch("/1".to_owned(), WatchKind::PersistentRecursive)])[0].zxid;
-    // `other` should get its response while the shard is still firing the watches of the `multi`. On a busy machine,
-    // this thread may not run until the shard has finished, so it cannot observe that order. Therefore, try several
-    // times.
+    // The test expects `other` to get its response while the shard is still firing the watches of the `multi`. On a
+    // busy machine, the test thread may not run again until the shard has finished. The test then cannot tell whether
+    // the response came early, so it makes several attempts.
     let is_served_early = |_| {
         let mut out = Vec::new();
         put(&mut out, &Request::Set(vec!["/0/0".to_owned(); 40_000]));
@@ -205,9 +207,12 @@ fn an_unaffected_watcher_is_served_while_changes_are_postponed() {
     server.stop();
 }
 
-/// A watcher must get a response even if another client never stops changing the watched path. The shard holds (pauses)
-/// the watcher's connection while postponed changes affect it. The shard does not hold the writer, whose requests are
-/// small. New changes therefore arrive faster than the shard fires their watches.
+/// A watcher must get a response even if another client never stops changing the watched path.
+///
+/// In this test, the writer makes changes faster than the shard can fire their watches, so the shard postpones the
+/// firing. Until all postponed watches have fired, the shard *holds* the watcher, which means that the watcher's
+/// requests must wait. The shard does not hold the writer, whose requests are small. So the changes keep coming, and
+/// the watcher could wait forever.
 #[test]
 fn a_held_watcher_is_served_although_changes_keep_coming() {
     let folder = tempfile::tempdir().expect("a folder");

@@ -4,9 +4,10 @@
 //! The log is needed because an Apache leader may later tell this member to discard uncommitted transactions. Apache
 //! can discard them from a log, but not from a snapshot.
 //!
-//! The log begins with an extra record that has the snapshot's zxid. This lets Apache discard everything after the
-//! snapshot. `FileTxnLog.truncate` always keeps the first record whose zxid is at least the target zxid. Without the
-//! extra record, it would keep the first transaction after the snapshot.
+//! The log begins with an extra record, so that Apache can discard all transactions after the snapshot. When Apache
+//! truncates a log to a zxid, it always keeps the first record at or after that zxid (`FileTxnLog.truncate`). The extra
+//! record has the snapshot's zxid, so it is the record that Apache keeps. Without it, Apache would keep the first
+//! transaction after the snapshot.
 
 use std::io::{self, Write};
 
@@ -124,9 +125,10 @@ pub fn export(
     if how.is_member {
         write_epochs(target, epochs, zxid)?;
     }
-    // If possible, copy the original files that were imported from Apache, instead of converting our snapshot. Our
-    // snapshot may contain uncommitted changes, which a leader may later tell the member to discard. Apache can discard
-    // changes only from its log, not from a snapshot.
+    // If possible, copy the files that were once imported from Apache, instead of converting this server's snapshot.
+    // That snapshot may contain uncommitted changes, and a leader may later order Apache to discard them. Apache can
+    // discard changes only if they are in its log, as they are in the original files. It cannot remove them from a
+    // snapshot.
     let copied = match imported.filter(|_| how.is_member && snapshot == Some(zxid)) {
         Some(imported) => copy_imported(imported, (zxid, digest), how, target, progress)?,
         None => None,
@@ -143,9 +145,9 @@ fn write_failed(file: &str) -> impl Fn(io::Error) -> ExportError {
 }
 
 fn write_epochs(target: &mut dyn Target, epochs: Epochs, last: Zxid) -> Result<(), ExportError> {
-    // Raise `current` to the epoch of the last zxid, because Apache refuses to start if `current` is lower. It can be
-    // lower if the server crashed while synchronizing with a leader. Raising it is safe: a log with a transaction of
-    // some epoch also contains all history before that epoch.
+    // Apache refuses to start if the current epoch is lower than the epoch of the last zxid. A crash during
+    // synchronization with a leader can leave the data in that state, so raise the current epoch. This is safe: a log
+    // that has a transaction of an epoch also has all history before that epoch.
     let current = epochs.current.max(last.epoch());
     for (name, epoch) in [(ACCEPTED_NAME, epochs.accepted.max(current)), (CURRENT_NAME, current)] {
         let write = |mut out: Box<dyn Write>| out.write_all(epoch.0.to_string().as_bytes()).and_then(|()| out.flush());
@@ -186,9 +188,11 @@ fn convert(
     log.finish()
 }
 
-/// Tries to export by copying the Apache snapshot and log from which this server's data was imported. It first replays
-/// these files, and checks that the result has the zxid `last` and the tree digest `digest`. If so, it copies the
-/// snapshot and the valid log records up to `last`.
+/// Tries to export by copying the original Apache files, from which this server imported its data.
+///
+/// This works only if those files still describe the state to export. To check that, the function replays them. The
+/// result must have the zxid `last` and the tree digest `digest`. If it does, the function copies Apache's snapshot and
+/// the valid log records up to `last`.
 ///
 /// Returns the number of records after the snapshot, or `None` if nothing was copied.
 fn copy_imported(

@@ -214,15 +214,18 @@ impl Folder<'_> {
                 found.iter_mut().for_each(|found| found.doubts.push(doubt.clone()));
                 Ok(found)
             }
-            // Accept the tree. Usually its digest matches the logged one. Otherwise, the digests last matched within
-            // the final epoch, where consecutive zxids prove that no transaction is missing. Every member therefore
-            // computes this same tree, and Apache's leader must have logged a wrong digest.
+            // Accept the tree. Usually its digest matches the logged one.
+            //
+            // If the digests differ, they last matched in the final epoch. Within one epoch, consecutive zxids prove
+            // that no transaction is missing, so every member computes this same tree. The tree is therefore correct,
+            // and Apache's leader must have logged a wrong digest.
             _ => Ok(Some(found)),
         }
     }
 
-    /// Reads the state as of the zxid `cut`. Prefers a snapshot that contains no change after `cut`, because replay
-    /// cannot undo such a change.
+    /// Reads the state as it was at the zxid `cut`. Apache's snapshots are fuzzy, so even one that began before `cut`
+    /// may contain later changes. Replaying the log cannot undo those changes. This function therefore first tries a
+    /// snapshot that has none of them.
     fn read_through(&mut self, cut: Zxid) -> Result<Option<Found>, ReadError> {
         let zxids = || self.snapshot_names.iter().map(|(zxid, _)| *zxid);
         let (oldest, newest) = (zxids().next(), zxids().rfind(|zxid| *zxid <= cut));
@@ -238,11 +241,13 @@ impl Folder<'_> {
         self.read(Damage::CutAt(cut), Zxid::MAX)
     }
 
-    /// Loads the newest snapshot that has no change after `newest_max`, and replays the log on top of it.
+    /// Loads a snapshot and replays the log on top of it. It uses the newest snapshot whose changes all have a zxid of
+    /// at most `newest_max`.
     ///
-    /// Apache's snapshots can contain znodes that were created after the snapshot's zxid. At first this function skips
-    /// these znodes, because replaying the log should create them. But if the log has a gap, their transactions may be
-    /// missing. The function then loads the snapshot again, and keeps the znodes that were created after the gap began.
+    /// Apache's snapshots can contain znodes that were created after the snapshot's zxid. The first attempt skips these
+    /// znodes, because replaying the log should create them. But the replay may reveal a gap in the log, and their
+    /// transactions may be in that gap. A second attempt then loads the snapshot again, and keeps the znodes that were
+    /// created after the gap began.
     fn read(&mut self, damage: Damage, newest_max: Zxid) -> Result<Option<Found>, ReadError> {
         let cut = if let Damage::CutAt(cut) = damage { cut } else { Zxid::MAX };
         let mut followed_through = self.log_end.min(cut);
@@ -251,18 +256,20 @@ impl Folder<'_> {
             let mut replay = Replay::new(applied, damage, start.passed_over.as_ref().map(|(zxid, _)| *zxid));
             replay.run(self.logs, &self.log_names, self.progress)?;
             match replay.gap.filter(|gap| start.newest > *gap && followed_through > *gap) {
-                // The log has a gap. Load the snapshot again, and keep the znodes created after the gap began.
+                // The log has a gap, so the replay might fail to create some of the znodes that were skipped in the
+                // snapshot. Load the snapshot again, and this time keep the znodes whose creation zxid is above `gap`.
                 Some(gap) => followed_through = gap,
                 None => return self.finish(start, replay).map(Some),
             }
         }
     }
 
-    /// Loads the newest valid snapshot that meets two conditions. Its zxid must be at most `cut`, and it must contain
-    /// no change after `newest_max`. If there is no snapshot and `trusts_empty` is set, the result is an empty tree.
+    /// Loads the newest valid snapshot whose zxid is at most `cut`. A snapshot is fuzzy, so it may contain changes made
+    /// after its own zxid. Snapshots that contain a change after `newest_max` are skipped. If there is no snapshot,
+    /// `trusts_empty` allows starting from an empty tree.
     ///
-    /// A fuzzy snapshot may contain znodes that were created after its zxid. Such a znode is not loaded if its creation
-    /// zxid is at most `followed_through`. The caller expects to create it later, by replaying the log up to that zxid.
+    /// The caller will replay the log up to `followed_through`. A fuzzy snapshot may already contain znodes that this
+    /// replay creates. This function does not load those znodes.
     fn start(
         &mut self,
         cut: Zxid,
@@ -315,9 +322,12 @@ impl Folder<'_> {
                 );
                 return Err(damage.into());
             }
-            // If the damaged snapshot came from a leader, it may hold changes that were never logged here. Nothing is
-            // missing if the replay applied the transaction with that snapshot's zxid. A tree digest that matched at or
-            // after that zxid also proves that nothing is missing. Without either proof, report possible data loss.
+            // Skipping the damaged snapshot can lose data. If that snapshot came from a leader, it may hold changes
+            // that are not in the local log. So report possible data loss, unless the replay proves that nothing is
+            // missing.
+            //
+            // There are two such proofs. The first is that the replay applied the transaction with the damaged
+            // snapshot's zxid. The second is that a tree digest matched at or after that zxid.
             let is_replaced = awaited.is_none() || digests.matched >= Some(zxid);
             let list = if is_replaced { &mut warnings } else { &mut doubts };
             list.push(format!("{damage}: using an older snapshot and the log"));
@@ -365,16 +375,16 @@ impl Folder<'_> {
 /// Returns the number of deleted znodes.
 ///
 /// This function must not delete TTL znodes. When extended types are disabled, a TTL znode looks like an ephemeral
-/// whose session is missing. But its `ephemeralOwner` starts with 0xff and 16 zero bits. If the function finds such a
-/// znode, it fails and deletes nothing.
+/// whose session is missing. The function recognizes a TTL znode by its `ephemeralOwner`, which starts with 0xff and 16
+/// zero bits. If it finds one, it fails and deletes nothing.
 pub(super) fn end_lost_sessions(applied: &mut Applied) -> Result<usize, ReadError> {
     const EXTENDED: OwnerOptions = OwnerOptions { extended_types: true, emulate_353: false };
     let view = applied.tree.view();
     let lost: Vec<SessionId> =
         view.ephemeral_sessions().filter(|session| !applied.sessions.contains_key(session)).collect();
     let count = |session: &SessionId| view.ephemeral_count_of(*session);
-    // This check does not mistake a session of server 255 for a TTL, although both `ephemeralOwner` values start with
-    // 0xff. In a TTL, 16 zero bits follow the 0xff. In a session id, a timestamp follows it.
+    // Session ids of server 255 also start with 0xff, but this check does not mistake them for TTLs. In a session id, a
+    // timestamp follows the 0xff. In the `ephemeralOwner` of a TTL znode, 16 zero bits follow it.
     let ttls = lost.iter().filter(|session| OwnerKind::of(session.0, EXTENDED) == OwnerKind::Ttl).map(count).sum();
     if ttls > 0 {
         return Err(ReadError::TtlDisabled(ttls));

@@ -98,13 +98,13 @@ impl Standing {
 pub struct Origin {
     /// A summary of Apache's folder at the time when this file was saved.
     pub apache: Standing,
-    /// The last zxid in this server's data folder when the `origin` file was saved. If Apache's folder did not hold the
-    /// same state at that time, the value is [`OTHER_STATE`] instead.
+    /// The last zxid in our data folder at the time when the `origin` file was saved. The zxid is stored only if our
+    /// folder and Apache's held the same state at that time. Otherwise the value is [`OTHER_STATE`].
     pub own: Zxid,
 }
 
-/// The value of `Origin::own` if our folder and Apache's had different states when the `origin` file was saved. No real
-/// transaction has this zxid.
+/// A special value for `Origin::own`. It means that our folder and Apache's held different data when the `origin` file
+/// was saved. No real transaction has this zxid.
 pub const OTHER_STATE: Zxid = Zxid(-1);
 
 /// The point at which the history in our folder ends.
@@ -143,8 +143,8 @@ pub enum Decision {
 pub fn decide(apache: &Standing, origin: Option<&Origin>, own: Option<&OwnEnd>, is_member: bool) -> Decision {
     let Some(own) = own else { return Decision::Apache };
     match origin {
-        // Apache has followed a newer leader since `origin` was saved. Use its folder even if it has no new
-        // transactions, because that leader may have truncated Apache's log.
+        // Apache's epoch has advanced since the `origin` file was saved, so Apache has followed a newer leader. That
+        // leader may have truncated Apache's log. Therefore use Apache's folder, even if it has no new transactions.
         Some(origin) if is_member && apache.current > origin.apache.current.max(Some(own.epochs.current)) => {
             Decision::Apache
         }
@@ -152,7 +152,8 @@ pub fn decide(apache: &Standing, origin: Option<&Origin>, own: Option<&OwnEnd>, 
         Some(origin) if apache.is_within(&origin.apache) && (is_member || apache.has_end_of(&origin.apache)) => {
             Decision::Own
         }
-        // Both folders end with the same transaction, but the power failed before the `origin` file was updated.
+        // Both folders end with the same transaction, so use ours. This happens if the power failed before the `origin`
+        // file was updated.
         _ if own.is_end_of(apache) => Decision::Own,
         // Apache's folder is older now than when `origin` was saved. The operator may have restored a backup.
         Some(origin) if apache.is_within(&origin.apache) => Decision::Unknown,
@@ -231,8 +232,8 @@ pub fn save(disk: &mut dyn Disk, origin: &Origin) -> Result<(), StorageError> {
     epochs::replace_file(disk, NAME, block)
 }
 
-/// Saves the decision to use this server's own data folder instead of Apache's. Each folder has an accepted epoch, and
-/// an ensemble member keeps the higher one.
+/// Saves the decision to use this server's own data folder instead of Apache's. If Apache's folder has a higher
+/// accepted epoch, an ensemble member also raises its own accepted epoch to that value.
 ///
 /// Set `in_doubt` if this server's folder may lack transactions that Apache has acknowledged. No disk operation may be
 /// in progress during this call.

@@ -157,9 +157,9 @@ impl SnapReader {
     /// Creates a reader for a snapshot file taken at `zxid`. The caller will then replay the log up to
     /// `followed_through`.
     ///
-    /// The snapshot is fuzzy, so it may contain znodes that were created after `zxid`. The reader skips such a znode if
-    /// the replay will create it again. It keeps a znode created after `followed_through`, because the replay stops too
-    /// early to create it.
+    /// The snapshot is fuzzy, so it may contain znodes that were created after `zxid`. The reader skips those created
+    /// up to `followed_through`, because the replay will create them again. It keeps those created later, because the
+    /// replay does not get that far.
     pub fn of_file(options: tree::Options, zxid: Zxid, followed_through: Zxid, limits: Limits) -> Self {
         Self { followed_through, is_signed: false, ..Self::new(options, zxid, limits) }
     }
@@ -313,8 +313,9 @@ impl SnapReader {
         Ok(Some(len))
     }
 
-    /// Finds the end of the ACL in `bytes`. The inner result is `Ok` with the end offset, or `Err` with the length that
-    /// `bytes` must reach before the scan can continue. The next call resumes the scan where this one stopped.
+    /// Finds the end of the ACL in `bytes`, and returns its offset as `Ok(Ok(end))`. If the ACL is incomplete, returns
+    /// `Ok(Err(len))` instead. The caller must then extend `bytes` to at least `len` bytes and call again. That call
+    /// resumes the scan where this one stopped.
     fn list_end(&mut self, bytes: &[u8]) -> Result<Result<usize, usize>, SnapError> {
         let (mut at, mut left) = match self.scan {
             Some(scan) => scan,

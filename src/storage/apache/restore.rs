@@ -131,8 +131,8 @@ pub fn fingerprint(view: &View) -> u64 {
 /// Replaces the state stored in `log` with `state`. `epochs` are the server's saved epochs, or `None` on a standalone
 /// server.
 ///
-/// The new log gets the id `plan.log_id`. The separate parameter `log_id` is a random id for the old log. It is needed
-/// only if the old log is empty and so has no id yet.
+/// There are two log ids. `plan.log_id` becomes the id of the new log. The parameter `log_id` is a random fallback id
+/// for the old log, which has no id while it is empty.
 ///
 /// # Errors
 /// If the disk fails. In that case, the server must not start until `install` has been called again and has succeeded.
@@ -147,8 +147,9 @@ pub fn install(
     let State { mut tree, sessions, .. } = state;
     let zxid = tree.view().zxid();
     if let Some(epochs) = epochs {
-        // Recovery rejects a log whose epoch is higher than the accepted epoch. So raise the accepted epoch to at least
-        // the new state's epoch. The accepted epoch must never decrease.
+        // Raise the accepted epoch to at least the epoch of the state that is being installed. Otherwise the new log
+        // would have a higher epoch than the accepted one, and recovery would reject it. The accepted epoch must never
+        // decrease.
         let accepted = epochs.accepted.max(epochs.current).max(zxid.epoch());
         epochs::save(disk, EpochChange { accepted: Some(accepted), history: None, ..epochs.into() })?;
     }

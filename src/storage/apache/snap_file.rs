@@ -60,9 +60,9 @@ pub(super) fn read(
 /// Reads an uncompressed snapshot file from a stream. It needs memory only for the tree, one record and a 256 KiB
 /// buffer.
 ///
-/// This function skips znodes that were created after `zxid`, up to `log_end`. The file may contain such znodes,
-/// because Apache's snapshots are fuzzy (taken while the tree changes). The caller replays that range of the log
-/// afterwards, and the replay creates them.
+/// Apache's snapshots are fuzzy (taken while the tree changes), so the file may contain znodes that were created after
+/// `zxid`. This function skips such a znode if its creation zxid is at most `log_end`. The caller later replays the log
+/// up to `log_end`, and that replay creates the skipped znodes.
 ///
 /// `name` appears in errors. `progress` receives the number of bytes read.
 ///

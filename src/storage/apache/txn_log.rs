@@ -66,8 +66,8 @@ pub enum Next<'a> {
         /// The file offset at which the incomplete record begins.
         offset: u64,
     },
-    /// The file header is invalid, or a record is corrupted. An invalid record counts as corrupted, not as a torn
-    /// write, if it is complete or if a valid record follows it.
+    /// The file header is invalid, or a record is corrupted. An invalid record counts as corrupted unless a torn write
+    /// can explain it. A torn write leaves an incomplete record with no valid record after it.
     Damaged {
         /// The offset in the file.
         offset: u64,
@@ -154,9 +154,9 @@ impl TxnLog {
     /// Skips the invalid record that [`Self::look`] has just found, and stops on the record's last byte. Returns true
     /// if the record was written completely, which rules out a torn write.
     ///
-    /// Without the skip, the search for the next record would scan this record's data. That data comes from a client,
-    /// and could be mistaken for a record. However, the skip is only possible if this record's length can be
-    /// determined.
+    /// This record's data comes from a client, and could itself look like a record. Skipping the data ensures that the
+    /// search for the next record does not find such a false match. If this record's length cannot be determined, the
+    /// function skips nothing.
     fn skip_bad_record(&mut self) -> bool {
         let Some((head, rest)) = self.buffer[self.at..].split_first_chunk::<HEAD_LEN>() else { return false };
         let (sum, Some(len)) = decode_head(head) else { return false };

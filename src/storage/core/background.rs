@@ -99,8 +99,10 @@ impl BackgroundSlot {
 
 impl LogCore {
     /// Whether a slice (one short step of background work) may run now. While the log is busy, only one slice may run
-    /// per frame. This limit is lifted while no batch is queued or being written. It is also lifted while the next
-    /// frame waits for disk space or for a snapshot.
+    /// per frame, so that appends do not wait long.
+    ///
+    /// There is no limit while the log is idle, with no batch queued or being written. There is also no limit while the
+    /// next frame is waiting anyway, for disk space or for a snapshot.
     fn slice_allowed(&self) -> bool {
         self.background.has_slice
             || self.frames.is_refused()
@@ -156,9 +158,9 @@ impl LogCore {
             return Ok(false);
         }
         let again = self.do_snapshot(disk)?;
-        // Return `true` while background work is pausing and no frame is in flight. This makes the caller call `step`
-        // again, so that the work resumes after the pause. With `false`, the caller would wait for an I/O completion
-        // that never comes.
+        // Background work sometimes pauses, and needs another call to `step` to resume. If no frame is being written,
+        // no I/O completion will arrive to trigger that call. So return `true` in that case, which makes the caller
+        // call `step` again instead of waiting for I/O.
         let is_resting = self.background.is_free()
             && self.is_quiet()
             && match self.snapshots.job() {
@@ -179,9 +181,9 @@ impl LogCore {
             }
             Background::SnapshotRead => self.complete_snapshot_read(block, result),
             Background::PurgeRemove => self.complete_purge_remove(result),
-            // Two operations may fail on a full disk without harm: writing the marker, and syncing a zero-filled
-            // segment. The marker only helps to detect corruption, and zero-filling only speeds up appends. So ignore
-            // those errors.
+            // Ignore a "disk full" error from writing the marker or from syncing a zero-filled segment. The log works
+            // without these operations. The marker records how far the log is durable, which only helps to detect
+            // corruption. Zero-filling only speeds up appends.
             Background::Marker(marker) if is_full => {
                 self.buffers.keep(block);
                 self.marker.complete(&marker);

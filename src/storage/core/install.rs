@@ -21,9 +21,9 @@ impl LogCore {
     /// Starts a new log that continues from the leader's snapshot, and reports the result. The snapshot must already be
     /// durable under its [`installed_name`].
     ///
-    /// `is_foreign` means that the local state belongs to a history unrelated to the leader's. In that case, the files
-    /// of the local state are kept for the operator. They take the place of any files that were kept from an earlier
-    /// replacement.
+    /// `is_foreign` means that the local state belongs to a history unrelated to the leader's. The old log and snapshot
+    /// files are then kept, so that the operator can inspect them. Only one such set of files is kept, so any set from
+    /// an earlier call is deleted.
     pub(super) fn do_replace(
         &mut self,
         disk: &mut dyn Disk,
@@ -33,9 +33,9 @@ impl LogCore {
     ) -> Result<(), StorageError> {
         self.close_for_rewrite(disk)?;
         if is_foreign {
-            // First delete the files that an earlier replacement kept for the operator. The folder keeps only one
-            // replaced state, and that must now be the current state. If the earlier files stayed and the power failed,
-            // recovery would keep them and delete the current state's files.
+            // The directory keeps only one set of `.replaced` files, and the current files must now become that set. So
+            // delete the earlier set first. If the earlier set still existed after a power failure, recovery would keep
+            // it and delete the current files.
             self.drop_kept(disk)?;
         }
         match replace(disk, zxid, log_id, &self.options)? {
@@ -79,7 +79,8 @@ fn replace(disk: &mut dyn Disk, zxid: Zxid, log_id: u64, options: &Options) -> R
     let void: Vec<_> = disk.list()?.into_iter().filter(|entry| is_void(&entry.name)).collect();
     set_aside(disk, &void, Some(log_id))?;
     remove_if_present(disk, MARKER_NAME)?;
-    // Rename only after the old files are set aside, because an old snapshot may have had the same name.
+    // Give the new snapshot its final name only now, after the old files are set aside. An old snapshot may have had
+    // that same name.
     disk.rename(&installed_name(zxid), &snapshot_name(zxid))?;
     disk.sync_directory()?;
     Ok(Rewritten::To(Box::new(UnrepairedLog::reread(disk, zxid)?)))

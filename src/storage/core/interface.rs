@@ -78,8 +78,9 @@ impl Options {
         self
     }
 
-    /// Increases the segment length, if necessary, to make room for a batch with one record of maximum length, plus
-    /// `bytes` more bytes. The log can still run out of room if it cannot allocate the next segment.
+    /// Increases the segment length if it is too small for a large batch. The log must have room for a batch with one
+    /// record of maximum length, and for `bytes` extra bytes. The log can still run out of room if it cannot allocate
+    /// the next segment.
     #[must_use]
     pub fn with_room_besides(mut self, bytes: u64) -> Self {
         self = self.checked();
@@ -89,8 +90,10 @@ impl Options {
     }
 
     /// Lets the log create shorter segments when disk space is low. The arguments determine the minimum segment length.
-    /// The log must always have space for one record of `record_len` bytes plus `besides` spare bytes, however full the
-    /// previous segment is. For a record longer than `record_len`, the log creates a longer segment.
+    /// Once the next segment is allocated, the log must have space for a record of `record_len` bytes, plus `besides`
+    /// spare bytes. That must hold even if the current segment is full.
+    ///
+    /// If a record is longer than `record_len`, the log creates a longer segment for it.
     #[must_use]
     pub fn with_short_segments(mut self, record_len: usize, besides: u64) -> Self {
         let record_len = record_len.min(self.record_len_max);
@@ -164,9 +167,10 @@ pub enum Command {
         /// The id of the new log. Must be random.
         log_id: u64,
     },
-    /// Keep the log records after this zxid for other servers, even if no local snapshot needs them. `None` cancels
-    /// this request. At most [`KEPT_BYTES_MAX`] bytes are kept. Nothing is kept for other servers while the disk is
-    /// full.
+    /// Other servers may still need the log records that follow this zxid. Keep those records, even if no local
+    /// snapshot needs them. `None` cancels this request.
+    ///
+    /// The log core keeps at most [`KEPT_BYTES_MAX`] bytes for other servers, and nothing while the disk is full.
     Keep(Option<Zxid>),
     /// A periodic tick, roughly every 100 ms. The core checks for free space again. If the log is idle, the core also
     /// writes the marker, which records how far the log is durable.
@@ -208,9 +212,9 @@ pub enum Report {
         /// The cause.
         error: StorageError,
     },
-    /// The log is durably truncated, or there was nothing to truncate. The accounting of log space now starts over. The
-    /// caller must reset the total cost of its admitted batches to zero, and also its limit (`admit_through`). It must
-    /// not append until the next [`Report::Room`] grants new space.
+    /// The log is durably truncated, or there was nothing to truncate. All log space that was granted earlier is now
+    /// void. So the caller must reset two values to zero: the total cost of its admitted batches, and its copy of
+    /// `admit_through`. It must not append until the next [`Report::Room`] grants new space.
     Truncated {
         /// The last record that remains in the log.
         through: Zxid,
@@ -238,15 +242,15 @@ pub enum Report {
         error: StorageError,
     },
     /// The snapshot is durable and has replaced the whole state. The accounting of log space starts over, as after
-    /// [`Report::Truncated`]. The caller's sum of admitted batch costs returns to zero, and so does the limit on that
-    /// sum.
+    /// [`Report::Truncated`]. The caller must reset two values to zero: the total cost of its admitted batches, and its
+    /// limit (`admit_through`).
     Installed {
         /// The snapshot's zxid. The log continues after it.
         zxid: Zxid,
     },
-    /// The snapshot was not installed, because there is no space for it. The server keeps its old state, and the
-    /// running total of admitted log space is not reset. However, the next [`Report::Room`] may grant less space than
-    /// the previous one.
+    /// The snapshot was not installed, because there is no space for it. The server keeps its old state. Unlike after a
+    /// successful installation, the caller does not reset its count of the log space that it has used. The next
+    /// [`Report::Room`] may grant less space than the previous one.
     InstallFailed {
         /// The snapshot's zxid.
         zxid: Zxid,

@@ -3,10 +3,10 @@
 //! The files get the suffix `.replaced`, so that recovery ignores them. To use them, copy them to a separate directory
 //! and remove the suffix from the copies.
 //!
-//! The server keeps at most one replaced state, even if it installs several snapshots from the leader. Normally it
-//! keeps the state that was replaced first, because the later states came from the leader anyway. The exception is when
-//! a snapshot's history is unrelated to the local history. The server then removes any state that it kept earlier, and
-//! keeps the state that this snapshot replaces.
+//! The server keeps only one set of `.replaced` files, even if it installs several snapshots from the leader. Normally
+//! it keeps the first set, because the later sets hold data that came from the leader anyway. But a later snapshot may
+//! have a history that is unrelated to the local one. The server then removes the earlier set, and keeps the files that
+//! this snapshot replaces.
 //!
 //! The `.replaced` files are removed once the server has written two more snapshots, or earlier if the disk fills up.
 //! If the replaced files are too large in total, they are not kept at all.
@@ -26,8 +26,8 @@ use crate::storage::snapshot::format::snapshot_zxid;
 /// The suffix of the files that are kept after a snapshot has replaced them.
 pub const KEPT_SUFFIX: &str = ".replaced";
 
-/// The maximum total size, in bytes, of the old files that are kept when the leader's snapshot replaces them. If they
-/// are larger, none of them is kept.
+/// The size limit for the `.replaced` files, in bytes. When a snapshot from the leader replaces the local files, the
+/// server normally keeps those files. If their total size exceeds this limit, it keeps none of them.
 const KEPT_BYTES_MAX: u64 = 16 << 30;
 
 /// The `.replaced` files are removed once this many snapshots have been written after the leader's snapshot.
@@ -38,8 +38,9 @@ pub(super) fn is_kept(name: &str) -> bool {
     name.strip_suffix(KEPT_SUFFIX).is_some_and(|name| snapshot_zxid(name).is_some() || segment_sequence(name).is_some())
 }
 
-/// Removes the obsolete files listed in `void`, but keeps those of at most one replaced log. The kept files get the
-/// suffix `.replaced`. Obsolete files of the current log are never kept; `own` is the id of that log.
+/// Deletes the obsolete files in `void`, or keeps them by adding the suffix `.replaced`. A file is kept only if it
+/// belongs to a log that a leader's snapshot has replaced. If there are several such logs, only one of them is kept.
+/// `own` is the id of the current log, whose obsolete files are always deleted.
 pub(super) fn set_aside(disk: &mut dyn Disk, void: &[FileEntry], own: Option<u64>) -> Result<(), StorageError> {
     let before = disk.list()?.into_iter().find(|entry| is_kept(&entry.name));
     let mut kept = match &before {
@@ -91,8 +92,9 @@ impl Kept {
 }
 
 impl LogCore {
-    /// Counts a snapshot that this server has written after installing the leader's snapshot. After `LATER_SNAPSHOTS`
-    /// such snapshots, it purges the old files that the leader's snapshot replaced.
+    /// Call this after this server has written a snapshot of its own. When the server installed a leader's snapshot, it
+    /// kept the files of its old state. This function purges those files once the server has written `LATER_SNAPSHOTS`
+    /// snapshots since then.
     pub(super) fn count_later_snapshot(&mut self) {
         self.kept.later += 1;
         if self.kept.later >= LATER_SNAPSHOTS {
@@ -100,8 +102,9 @@ impl LogCore {
         }
     }
 
-    /// Removes the `.replaced` files at once. They hold the state that this server had before it installed a leader's
-    /// snapshot. Only one such old state is kept at a time, so its files must go before another one is kept.
+    /// Removes the `.replaced` files immediately. They hold the state that this server had before it installed a
+    /// leader's snapshot. The server keeps at most one old state, so it must remove these files before it can keep
+    /// another.
     pub(super) fn drop_kept(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         for FileEntry { name, .. } in disk.list()?.into_iter().filter(|entry| is_kept(&entry.name)) {
             disk.remove(&name)?;

@@ -7,20 +7,22 @@
 //! take commands ──▶ handle ──▶ step (again while it is true) ──▶ disk.wait ──▶ complete ──▶ poll_report ──▶ out
 //! ```
 //!
-//! Group commit needs no timer. One frame is in flight at a time, and the batches that arrive meanwhile form the next
-//! frame. That frame is merged and checksummed while the disk is busy, so it can follow immediately.
+//! Group commit needs no timer. The log core writes records in units called frames, and only one frame at a time. The
+//! batches that arrive during a write are merged into the next frame. Its checksum is computed while the disk is still
+//! busy, so the next write can start immediately.
 //!
-//! While a frame is being written, at most one background operation runs. Such an operation preallocates or zero-fills
-//! a segment, writes part of a snapshot, or deletes old files. It may also update `log.marker`, which records how far
-//! the log is durable.
+//! While a frame is being written, at most one background operation runs. The background operations are preallocating
+//! or zero-filling a segment, writing part of a snapshot, deleting old files, and updating `log.marker`. That file
+//! records how far the log is durable.
 //!
 //! Long work is split into short *slices*. Under load only one slice runs per frame, so an append never waits for more
 //! than one slice.
 //!
-//! Disk space is reserved in advance. Each batch has a *cost*, an upper bound for its size on disk. [`Report::Room`]
-//! gives the total cost up to which the caller may admit batches. The disk blocks for that amount are already
-//! allocated, so a full disk is detected before a transaction is accepted. If the next segment cannot be allocated, the
-//! report says so, and the log core tries again at every tick.
+//! Disk space is reserved in advance, so that a full disk is detected before a transaction is accepted. Each batch has
+//! a *cost*, an upper bound for its size on disk. The caller may accept batches until their total cost reaches a limit,
+//! which it receives in [`Report::Room`]. The disk blocks up to that limit are already allocated.
+//!
+//! If the next segment cannot be allocated, the report says so, and the log core tries again at every tick.
 //!
 //! A failed write or sync of the log is fatal. The one exception is a write that ran out of space, which is retried.
 //! After a fatal error, the log core sends [`Report::Failed`], and then reports and acknowledges nothing more.
@@ -255,9 +257,9 @@ impl LogCore {
     }
 
     fn try_step(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
-        // Background work (preallocation and snapshots) gets one turn per frame, so that constant load cannot starve
-        // it. The work normally starts while the frame is being written. If the write completed before the work could
-        // start, start the work now, before the next frame.
+        // Background work (preallocation and snapshots) gets one turn for each log frame, so that constant load cannot
+        // starve it. The work normally starts while the frame is being written. If the write completed before the work
+        // could start, run the work now, before the next frame.
         let is_turn_first = self.background.take_turn() && !self.is_appending();
         if !is_turn_first && self.submit_append(disk)? {
             // Return before any background work, so that the caller collects the frame's completion without delay.

@@ -1,11 +1,12 @@
 //! Starts a new segment that continues the log from a chosen position, which need not be the current end of the log.
 //! Truncation, snapshot installation and repair use such a segment to discard records atomically.
 //!
-//! A single rename commits the change. The new segment's header records the position from which the log continues (see
-//! [`crate::storage::log::format`]). The segment is written as [`NEW_NAME`], synced, and renamed to the next sequence
-//! number. The directory holds the whole old log until that rename is durable, and the whole new log afterwards. The
-//! obsolete files are removed only after the rename, and recovery skips any that remain. Acknowledged data is never
-//! overwritten.
+//! A single rename switches from the old log to the new one. First, the new segment is written under the name
+//! [`NEW_NAME`] and synced. Its header records the position from which the log continues (see
+//! [`crate::storage::log::format`]). Then the rename gives the segment the next sequence number.
+//!
+//! The directory holds the whole old log until that rename is durable, and the whole new log afterwards. The obsolete
+//! files are removed only after the rename, and recovery skips any that remain. Acknowledged data is never overwritten.
 
 use super::interface::Options;
 use crate::storage::blocking::{perform_now, remove_if_present, sync_now};

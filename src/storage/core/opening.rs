@@ -106,7 +106,8 @@ impl LogCore {
     }
 }
 
-/// Adopts the preallocated segment of the previous run, or removes it if its length does not suit the options.
+/// Opens the segment that the server preallocated before it restarted, so that the log can use it next. Removes that
+/// segment instead if its length is outside the range that `options` allows.
 fn open_prepared_segment(disk: &mut dyn Disk, tail: &LogTail, options: &Options) -> Result<Next, DiskError> {
     let Some((sequence, len)) = tail.prepared else { return Ok(Next::Absent) };
     let name = segment_name(sequence);

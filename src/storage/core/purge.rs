@@ -9,8 +9,8 @@
 //!    the discards for all pieces to the device at once, at its next journal commit.
 //! 3. Remove the rest of the file.
 //!
-//! The purge pauses for a fixed time ([`REST`]) after each piece. It does not wait for a fixed number of log writes
-//! instead, because their speed depends on the machine.
+//! After each piece, the purge pauses for a fixed time ([`REST`]). An alternative would be to pause for a fixed number
+//! of log writes. But the length of that pause would depend on the speed of the machine.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -54,9 +54,9 @@ pub(super) struct Purge {
     kept_after: Option<Zxid>,
     /// Files selected for the purge, but not yet renamed.
     chosen: Vec<String>,
-    /// Files that cannot be used: corrupted snapshots, and old segments that an interrupted purge has cut off from the
-    /// rest of the log. The next purge removes them. By then enough valid snapshots exist, and the operator has had
-    /// time to inspect these files.
+    /// Unusable files, which the next purge removes. They are either corrupted snapshots, or old segments that an
+    /// interrupted purge has separated from the rest of the log. Waiting for the next purge gives the operator time to
+    /// inspect them. It also ensures that enough valid snapshots exist before they are removed.
     leftovers: Vec<String>,
     /// Files that were renamed, but whose new names are not durable yet.
     renamed: Vec<String>,
@@ -118,7 +118,8 @@ impl LogCore {
         self.choose_segments();
     }
 
-    /// Purges the segments that were kept only because another server still needs them. Called when the disk is full.
+    /// Frees space when the disk is full. It purges the segments that were kept only for other servers, even though
+    /// those servers still need them.
     pub(super) fn purge_kept(&mut self) {
         let retained = self.options.snapshots_retained;
         if self.purge.kept_after.take().is_some() && retained > 0 && self.snapshots.on_disk.len() >= retained {
@@ -126,13 +127,15 @@ impl LogCore {
         }
     }
 
-    /// Selects the segments to delete: those whose records are all covered by the oldest snapshot. A segment is kept if
-    /// another server still needs it, but the total size of such segments is limited.
+    /// Selects the segments to delete. A segment can be deleted once the oldest snapshot covers all its records. If
+    /// another server still needs those records, the segment is kept anyway. The segments kept for that reason may take
+    /// at most `KEPT_BYTES_MAX` bytes in total.
     fn choose_segments(&mut self) {
         let oldest = self.snapshots.on_disk[0];
         let kept_after = self.purge.kept_after.unwrap_or(Zxid::MAX);
         let kept_max = (KEPT_BYTES_MAX / self.options.segment_len) as usize;
-        // A segment is unneeded if the oldest snapshot covers all records up to the start of the next segment.
+        // A segment is unneeded if the oldest snapshot covers all of its records. To find a segment's last zxid, look
+        // at the next segment's `base`.
         let unneeded = self.segments.in_use.iter().skip(1).take_while(|(_, base)| *base <= oldest).count();
         for left in (0..unneeded).rev() {
             let [(sequence, _), (_, base), ..] = self.segments.in_use[..] else { break };

@@ -1,14 +1,15 @@
 //! Retries a log write after an out-of-space error. This error can occur even though the blocks of the log frame are
 //! preallocated.
 //!
-//! A copy-on-write file system (btrfs) needs free space to overwrite blocks, and may have none. If a write fails for
-//! that reason, its frame stays first in the queue, and the write is retried until it succeeds. Like a power failure, a
-//! failed write can leave nothing, the whole frame, or a torn write on the disk. All three are safe, because the frame
-//! was not acknowledged.
+//! A copy-on-write file system such as btrfs needs free space even to overwrite blocks. When the write fails, the frame
+//! stays first in the queue, and the log core retries it until it succeeds.
 //!
-//! After such a failure, the log core removes the preallocated next segment. This frees space for the records that the
-//! core has already accepted. From then on, the core accepts new records only while a next segment exists. If writing
-//! those records fails too, the core can free space in the same way.
+//! The failed write may have stored none, part or all of the frame, just as a power failure would. Each case is safe,
+//! because the frame was not acknowledged.
+//!
+//! After such a failure, the log core frees space by removing the preallocated next segment. It needs that space for
+//! the records that it has already accepted. From then on, the core accepts new records only while a preallocated next
+//! segment exists. That way, it has a segment to remove if another write fails.
 //!
 //! The core also stops filling preallocated blocks with zeros. On a copy-on-write file system, only the first write to
 //! a preallocated block is guaranteed to have space. That write should be a frame, not zeros.
@@ -24,12 +25,13 @@ use crate::storage::log::format::segment_name;
 
 impl LogCore {
     /// Handles a frame write that failed for lack of disk space. The frame is kept for a retry. To free space, this
-    /// function purges the old files that only the operator or other servers might still need.
+    /// function purges old files that this server no longer needs. They were kept only for the operator or for other
+    /// servers.
     pub(super) fn refuse_append(&mut self, append: Append, block: BlockBuf) {
         self.frames.write = FrameWrite::Refused(append, block);
         self.room.record_refused_write();
-        // Start the purge here. Normally a failed preallocation starts it, but the core attempts no preallocation while
-        // this frame waits for space.
+        // The purge normally starts when a segment cannot be preallocated. But the log core preallocates nothing while
+        // this frame waits for space, so the purge must start here.
         self.give_up_kept();
         self.purge_kept();
     }

@@ -24,8 +24,8 @@ pub(super) struct RepairedLog {
     pub(super) snapshots: Vec<Zxid>,
     /// The files of this server's old state, which a leader's snapshot has replaced. They are kept for the operator.
     pub(super) kept: Vec<String>,
-    /// Files that the next purge removes: corrupted snapshots, and old segments that a gap separates from the rest of
-    /// the log.
+    /// Files that the next purge removes. These are corrupted snapshots, and old segments that come before a gap in the
+    /// log.
     pub(super) leftovers: Vec<String>,
     pub(super) has_marker: bool,
 }
@@ -52,8 +52,9 @@ pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog, options: &Options
     if let Some(EpochRepair::Rewrite(epochs)) = log.epochs {
         match epochs::save(disk, epochs.into()) {
             Ok(()) => {}
-            // The disk is too full to save the epochs. Do not fail, because the log may still accept transactions. Sync
-            // the existing epoch files, so that the next start derives the same epochs from them.
+            // The disk is too full to save the epochs. Do not fail, because the log may still accept transactions.
+            // Instead, sync any existing epoch files, so that the next start reads the same data and derives the same
+            // epochs.
             Err(StorageError::Disk(DiskError::Full { .. })) => epochs::sync(disk)?,
             Err(error) => return Err(error),
         }
@@ -72,7 +73,8 @@ fn clean_up_files(disk: &mut dyn Disk, log: &UnrepairedLog) -> Result<RepairedLo
     for entry in disk.list()? {
         let installed = installed_zxid(&entry.name);
         if installed.is_some() && installed == log.snapshots.installed {
-            // Keep this snapshot: the log starts from it, but a crash prevented its rename. `repair` renames it.
+            // Keep this snapshot, because the log starts from it. It still has its temporary name, because a crash
+            // interrupted its installation. `repair` gives it the final name.
             continue;
         }
         let half_made = is_temporary(&entry.name)

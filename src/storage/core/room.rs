@@ -80,8 +80,8 @@ impl Room {
     pub(super) fn record_failed_allocation(&mut self) {
         self.is_full = true;
         self.may_retry = false;
-        // Report the failure even if the previous allocation also failed. The caller may have sent a tick to trigger
-        // this retry, and would then be waiting for the result.
+        // Report the failure even if the previous allocation also failed. The log core's caller can request a retry by
+        // sending a tick, and then waits for a report of the result.
         self.is_report_due = true;
     }
 
@@ -106,8 +106,8 @@ impl Room {
         self.is_report_due = true;
     }
 
-    /// Returns a report if one was requested, or if the space for appends has changed significantly since the last
-    /// report. `available` is that space in bytes.
+    /// Returns a `Report::Room` if one is due. `available` is the log space, in bytes, that is left for appends. A
+    /// report is due on request, or when that space has changed significantly since the last report.
     fn take_report(&mut self, available: u64, options: &Options) -> Option<Report> {
         let admit_through = self.consumed + available;
         let told = self.reported.admit_through;

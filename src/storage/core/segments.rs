@@ -221,8 +221,9 @@ impl LogCore {
         }
     }
 
-    /// Whether a batch is waiting for a new segment, but the disk has no space for one. This only happens with an
-    /// unusually long record, because space for all other records is reserved before they are admitted.
+    /// Whether a full disk prevents the log from creating the segment that the next batch needs. Normally that cannot
+    /// happen, because disk space is reserved before a record is admitted. Only an unusually long record can need more
+    /// space than was reserved.
     pub(super) fn waits_for_segment(&self) -> bool {
         let rest = self.rest_of_segment();
         let fits = |batch: &Batch| FrameLayout::of(batch.record_len_max()).len as u64 <= rest;

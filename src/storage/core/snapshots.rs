@@ -30,27 +30,32 @@ const SYNC_EVERY: u64 = 8 << 20;
 /// them during the installation. They are still small enough for recovery to read each slice in one piece.
 const INSTALL_SLICE_LEN: usize = 240 << 10;
 
-/// The pause between two slices of a snapshot while clients write. The pause is needed because each slice slows down
-/// the log, and thus the clients. A slice competes with the log for the device. A log sync must also wait for the
-/// snapshot data in the device cache.
+/// The pause between two slices of a snapshot while clients are writing. Without it, the snapshot would slow down the
+/// log, and thus the clients, in two ways. First, each slice competes with the log for the disk. Second, a log sync
+/// must wait until the disk has also flushed the snapshot data from its cache.
 ///
 /// With a pause of 1 ms, a snapshot raised the clients' measured p99 latency by 16 %. With 4 ms, the increase was 4 %.
 const REST: Duration = Duration::from_millis(4);
-/// How many bytes the log may grow for each byte that a running snapshot has written. [`LEEWAY`] is added to this
-/// allowance, and the total is capped at [`LOG_GROWTH_BYTES_MAX`]. If the log grows by more, the snapshot stops pausing
-/// between slices. Growth is limited because new log records use disk space, and the next start must replay them.
+/// How many bytes the log may grow for each byte that a running snapshot has written. The log may grow by [`LEEWAY`]
+/// bytes on top of that, but the total allowance is capped at [`LOG_GROWTH_BYTES_MAX`].
+///
+/// If the log exceeds its allowance, the snapshot stops pausing between slices, in order to finish sooner. This limits
+/// the disk space that new log records use, and the time that the next start needs to replay them.
 const LOG_GROWTH_MAX: u64 = 4;
 const LEEWAY: u64 = 1 << 20;
 const LOG_GROWTH_BYTES_MAX: u64 = 256 << 20;
-/// Appends are throttled once the log has grown by this many records, or by `LOG_GROWTH_BYTES_MAX`, during a snapshot.
+/// The number of records that the log may gain during a snapshot before appends are throttled. Throttling also starts
+/// when the log has grown by `LOG_GROWTH_BYTES_MAX` bytes during the snapshot.
 const LOG_GROWTH_RECORDS_MAX: u64 = 500_000;
-/// While appends are throttled, the snapshot must advance by this many bytes for each byte written to the log. For
-/// example, after a frame of 4 KiB, the next frame waits until the snapshot has advanced by 64 KiB. This limits how
-/// much log the next start must replay. Without throttling, a fully loaded server with 17 million znodes had to replay
-/// 10.8 million transactions.
+/// How many bytes the running snapshot must write for each byte of log while appends are throttled. For example, after
+/// the log writes 4 KiB, its next write waits for 64 KiB of snapshot.
+///
+/// Throttling limits how much log the next start must replay. Without it, a fully loaded server with 17 million znodes
+/// had to replay 10.8 million transactions.
 const SNAPSHOT_SHARE: u64 = 16;
-/// Appends are no longer throttled once more than this many bytes are queued for the log. Otherwise a follower could
-/// fall so far behind that it needs a full snapshot from its leader.
+/// If more than this many bytes are queued for the log, a running snapshot stops throttling appends. On a follower,
+/// further throttling would increase the lag. The follower could fall so far behind that it needs a full snapshot from
+/// its leader.
 const QUEUED_MAX: usize = 32 << 20;
 
 /// The snapshots in the directory, and the one that is being written.
@@ -60,7 +65,8 @@ pub(super) struct Snapshots {
     /// A requested snapshot whose file is not created yet.
     waiting: Option<Box<dyn SnapshotSource>>,
     job: Option<SnapshotJob>,
-    /// While appends are throttled: how many bytes the snapshot must advance before the next log frame may be written.
+    /// The number of snapshot bytes that must be written or verified before the next log frame may be written. This
+    /// slows down a log that has grown too much during the snapshot. The value is 0 if the log need not wait.
     owed: u64,
 }
 
@@ -233,9 +239,10 @@ impl LogCore {
         self.snapshots.owed = if is_far_ahead && !has_to_hurry() { frame_len as u64 * SNAPSHOT_SHARE } else { 0 };
     }
 
-    /// Whether the next frame must wait until the snapshot makes progress. Frames never wait while a control command is
-    /// queued, for example one that saves a new leader's epochs. Such a command runs only after all earlier frames are
-    /// written. Delaying the frames would therefore delay the command.
+    /// Whether the next log frame must wait so that a running snapshot can catch up.
+    ///
+    /// Frames never wait while a control command is queued, such as the command that saves a new leader's epochs. The
+    /// command runs only after all earlier frames are written, so delaying the frames would delay it too.
     pub(super) fn waits_for_snapshot(&self) -> bool {
         self.snapshots.owed > 0
             && !self.is_closing()

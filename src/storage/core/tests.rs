@@ -437,8 +437,8 @@ fn a_snapshot_is_aborted_on_a_full_disk_and_the_log_continues() {
     rig.check(10);
 }
 
-/// Installing a snapshot renames the new files and then removes the obsolete ones. The removal must wait until the
-/// renames are synced, because a power failure could otherwise undo them.
+/// Installing a snapshot renames the new files and then removes the old ones. The removal must wait until the renames
+/// are synced. Otherwise a power failure could undo the renames when the old files are already gone.
 #[test]
 fn renames_of_a_snapshot_installation_are_durable_before_any_file_is_removed() {
     let (mut failed, mut replaced) = (0, 0);
@@ -457,7 +457,8 @@ fn renames_of_a_snapshot_installation_are_durable_before_any_file_is_removed() {
                 break;
             }
             failed += 1;
-            // Simulate a restart that sees the unsynced files, and cut the power while the log core opens them.
+            // Simulate a process restart, after which the unsynced files are still visible. Then cut the power while
+            // the log core opens these files.
             let mut log = unrepaired(&rig.disk, installed);
             // A real recovery would report that the installed snapshot still has to be renamed. The helper `unrepaired`
             // does not check snapshots, so set `snapshots.installed` by hand.
@@ -780,8 +781,9 @@ fn checked_options_are_consistent_for_any_sizes() {
     }
 }
 
-/// The log core must never grant more log space than it has, even on a full disk. This test checks the grants after a
-/// truncation or a snapshot installation. At that point the replica resets its count of used space to zero.
+/// The log core tells the replica how much log space it may use, and must never promise too much. After a truncation or
+/// a snapshot installation, the replica counts its used space from zero again. This test checks that the space promised
+/// at that point can be written, even on a full disk.
 #[test]
 fn space_accounting_restarts_after_a_truncation_or_a_snapshot_installation() {
     for change in 0..3 {

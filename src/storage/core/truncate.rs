@@ -190,8 +190,9 @@ fn find_surviving(disk: &mut dyn Disk, index: &LogIndex, log_id: u64, to: Zxid) 
             }
         };
         if frame.header.zxid_last > to {
-            // `link` must be the end of the last frame that survives whole. If the truncation cuts this segment's first
-            // frame, that position is in the previous segment.
+            // The returned `link` must point to the end of the last frame that the truncation leaves untouched, which
+            // is the frame before `frame`. If `frame` is the first in this segment, that end lies in the previous
+            // segment.
             let is_first = link.offset == SEGMENT_HEADER_LEN as u64;
             let records = front_of(&frame, to);
             let link = if is_first { header.previous } else { link };

@@ -1,7 +1,7 @@
 //! Fills preallocated segments with zeros, which speeds up appends (measured: 125 µs instead of 170 µs for 4 KiB).
 //!
-//! Appends do not wait for zero-filling to finish. Zeros are written in slices ahead of the log's end, never over a
-//! frame that is written or in flight.
+//! Appends do not wait for zero-filling to finish. The zeros are written piece by piece into the unused space after the
+//! end of the log. They never overwrite a frame that has been written or is being written.
 //!
 //! Zero-filling saves about 100 µs per frame, whatever the frame's size (see the `fio-profiles` benchmark). But it
 //! writes every byte twice, which costs 500 µs per MiB. For long frames, the cost exceeds the saving

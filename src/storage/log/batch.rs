@@ -4,8 +4,9 @@
 //! The replica pushes records into a [`BatchBuilder`], which copies them to their final offset in the frame. They are
 //! not copied again on the way to the disk, unless queued batches are merged.
 //!
-//! The builder writes the records' lengths and zxids immediately, but leaves out the CRCs and the frame header. These
-//! depend on the previous frame, so the log core adds them after it has submitted that frame.
+//! The builder writes the records' lengths and zxids immediately. It leaves out the CRCs and the frame header, because
+//! they depend on the previous frame. The log core adds them later, once it has submitted the previous frame to the
+//! disk.
 //!
 //! The log core does this in two steps. First, `Batch::prepare` computes the CRCs of the records and of the complete
 //! sectors. These CRCs stay valid if more batches are merged into the frame. Then `Batch::seal` completes the frame.
@@ -76,9 +77,8 @@ impl Batch {
         self.record_len_max
     }
 
-    /// How many bytes of log space this batch is charged. This cost is never less than the batch's size on disk. The
-    /// log core grants space in advance, and each batch is charged against that grant. An append therefore cannot run
-    /// out of space.
+    /// An upper bound for this batch's size on disk, in bytes. The log core grants log space in advance, and each batch
+    /// uses up its cost from that grant. An append therefore cannot run out of space.
     pub fn cost(&self) -> u64 {
         self.cost
     }

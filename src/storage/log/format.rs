@@ -74,12 +74,12 @@
 //!     16       payload
 //! ```
 //!
-//! A *base frame* holds no record. It starts a segment that has no records yet, which happens after a truncation or
-//! after a snapshot from the leader was installed. Such a segment is written under the name [`NEW_NAME`], synced and
-//! renamed, so it appears atomically.
+//! A truncation or the installation of a leader's snapshot creates a new segment without records. That segment starts
+//! with a *base frame*, which is a frame that holds no record. The segment is written under the name [`NEW_NAME`],
+//! synced and then renamed, so it appears atomically.
 //!
-//! Each segment header has a *link*: the position at which the log ends in the previous segment. The link shows whether
-//! a truncation or a snapshot installation created the segment:
+//! Each segment header has a *link*, which is the position from which the segment continues the log. Normally the link
+//! points to the end of the log in the previous segment. A truncation or a snapshot installation can change that:
 //! - If the link skips segments, the log was truncated at the linked position. The records after that position and all
 //!   skipped segments are obsolete.
 //! - If there is no link although the sequence number is above 1, the log starts from a snapshot. That snapshot has
@@ -197,8 +197,8 @@ pub const SEGMENT_LEN_MAX: u64 = 1 << 30;
 pub const FLAG_UNSYNCED: u32 = 1;
 /// The kind of a frame that holds records.
 pub const KIND_RECORDS: u32 = 1;
-/// The kind of a frame that holds no record and only marks where the log continues. Other kinds are reserved for future
-/// formats.
+/// Identifies a frame without records, which only marks where the log continues. All values of `kind` other than this
+/// one and `KIND_RECORDS` are reserved for future formats.
 pub const KIND_BASE: u32 = 2;
 
 /// The temporary name of the first segment after a truncation or an installed snapshot.
@@ -247,8 +247,8 @@ pub struct Position {
 }
 
 impl Position {
-    /// The position before the first record of a log. `base` is the zxid after which the log begins. Any transactions
-    /// up to `base` are in a snapshot.
+    /// The position before the first record of a log. The log holds only transactions with a zxid above `base`. Any
+    /// transactions up to `base` are in a snapshot.
     pub fn start(log_id: u64, base: Zxid) -> Self {
         Self { sequence: 0, offset: 0, chain: crc32fast::hash(&log_id.to_be_bytes()), zxid: base }
     }
@@ -434,8 +434,9 @@ impl FrameLayout {
         if sectors <= TABLE_INLINE_MAX {
             return Self { len: blocks * BLOCK_LEN, sectors, table: None };
         }
-        // The CRC table follows the records and fills whole sectors. Padding sectors may follow the table, and the
-        // table holds their CRCs too.
+        // The CRCs do not fit into the header, so they go into a table of whole sectors after the records. The frame is
+        // then padded to whole blocks. The padding sectors need CRCs too, so the loop grows the table until all CRCs
+        // fit.
         let table_start = (FRAME_HEADER_LEN + records_len).next_multiple_of(SECTOR_LEN);
         let mut table_sectors = 1;
         loop {
@@ -459,8 +460,9 @@ impl FrameLayout {
 
 /// An upper bound for the log space used by a batch of `records_len` bytes, alone or merged with others.
 ///
-/// If batches are merged into one frame, the sum of their costs is at least the frame's length. This holds because each
-/// cost includes a frame header, sector CRCs and padding.
+/// The bound also holds when several batches are merged into one frame. Each batch's cost includes a frame header,
+/// sector CRCs and padding, but the merged frame needs only one header. So the frame is never longer than the sum of
+/// the costs.
 pub fn batch_cost(records_len: usize) -> u64 {
     let bytes = 2 * SECTOR_LEN + records_len + records_len.div_ceil(SECTOR_LEN) * 4 + 64;
     bytes.next_multiple_of(BLOCK_LEN) as u64

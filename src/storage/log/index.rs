@@ -63,7 +63,7 @@ impl LogIndex {
         Self::read_back_to(disk, Zxid(i64::MIN))
     }
 
-    /// Like `read`, but skips the segments that are not needed to replay the records newer than the zxid `after`.
+    /// Like `read`, but reads only the segments that are needed to replay the log from the zxid `after` onwards.
     ///
     /// # Errors
     /// As for [`Self::read`].
@@ -84,8 +84,8 @@ impl LogIndex {
             let name = segment_name(sequence);
             if let Some(above) = segments.last() {
                 let expected = above.header.previous.sequence;
-                // The newer segment's header skips this segment and names an older one as its predecessor. So a
-                // truncation or an installed snapshot has made this segment obsolete.
+                // The next newer segment names an older segment than this one as its predecessor. So this segment is no
+                // longer part of the log: a truncation or an installed snapshot made it obsolete.
                 if sequence > expected {
                     void.push(sequence);
                     continue;
@@ -170,8 +170,8 @@ fn header_belongs(
         return foreign(field::SEGMENT_LEN, "its header has an invalid length or back link".to_owned());
     }
     let info = SegmentInfo { header: *header, len };
-    // A segment must have the length that its header states. The one exception is the newest segment, which passes this
-    // check even if it is shorter. `Replay::finish` later rejects such a short segment, unless the log ends before the
+    // A segment must have the length that its header states. Only the newest segment passes this check even if it is
+    // shorter. `Replay::finish` checks its length later, and accepts a short segment only if the log ends before the
     // snapshot's zxid.
     if len != header.segment_len && !(above.is_none() && info.is_short()) {
         return Err(info.wrong_length());

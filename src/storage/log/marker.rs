@@ -7,8 +7,8 @@
 //! core therefore writes a marker to record that the last frame is durable. Because the marker is a separate file, it
 //! also reveals a missing last segment.
 //!
-//! The file has two blocks that are written alternately, so the newest marker is never overwritten. Losing the file
-//! loses only this check, no data.
+//! The file has two blocks. Markers are written to them alternately, so the newest marker is never overwritten. If the
+//! file is lost, no data is lost. Recovery just cannot make the checks described above.
 //!
 //! ```text
 //! offset size
@@ -85,9 +85,9 @@ impl Marker {
 
     /// Decodes the marker file. An all-zero slot holds no marker.
     ///
-    /// A marker fits into one sector, so a power failure cannot tear it. An invalid slot must therefore be corrupted,
-    /// and the log position that it held is lost. Recovery needs that position to decide whether an invalid last frame
-    /// is torn or corrupted. So the result reports an invalid slot in `damaged`, instead of treating the slot as empty.
+    /// An invalid slot is reported in `damaged`, and is not treated as empty. A marker fits into one sector, so a power
+    /// failure cannot tear it. An invalid slot therefore means that corruption has destroyed a marker. Recovery must
+    /// know this, because it uses the marker to decide whether an invalid last frame is torn or corrupted.
     pub fn read(file: &[u8]) -> Markers {
         let mut markers = Markers { newest: None, damaged: None };
         for slot in 0..2 {

@@ -312,9 +312,11 @@ impl Replay<'_> {
         Ok(Some(piece))
     }
 
-    /// Validates the frames in `piece`, and adds the location of each valid frame to `piece.frames`. The check starts
-    /// at `at` and ends no later than the file offset `read_len`. It reads more from the disk only if `piece` does not
-    /// yet contain a whole frame.
+    /// Validates the frames in `piece` from the position `at` onwards, and adds each valid frame's location to
+    /// `piece.frames`. Never goes past the file offset `read_len`.
+    ///
+    /// `piece` may end in the middle of a frame. The function then normally stops before that frame. But if `piece` has
+    /// no whole frame yet, the function reads the rest of the frame from the disk.
     fn check_frames(
         &self,
         disk: &mut dyn Disk,

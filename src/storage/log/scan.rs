@@ -303,18 +303,18 @@ pub fn check_unopened(segment: &[u8], sequence: u64, log_id: u64, before: Positi
     let no_header = "segment contains data but no header";
     let Some(first) = segment.get(..SEGMENT_HEADER_LEN) else { return Err((0, no_header.to_owned())) };
     if !is_zero(first) {
-        // The header block is invalid but not all zeros, so it is corrupted. A torn write would leave it either valid
-        // or all zeros. The header fits in one sector, which is written atomically, and the rest of the block is always
-        // zero.
+        // The header block is invalid but not all zeros. That is corruption, because a torn write cannot cause it. The
+        // header fits in one sector, and the rest of the block is always zero. A sector is written atomically, so a
+        // torn write leaves the block either valid or all zeros.
         return Err((0, "corrupted segment header".to_owned()));
     }
     let start = Position { sequence, ..before };
     let at = SEGMENT_HEADER_LEN;
     match check_frame(segment, at, log_id, start) {
         FrameCheck::Good(frame) => {
-            // The first frame is valid, but the segment header is missing. Both are part of the segment's first write,
-            // so that write may have been torn. With `forceSync` on, only the last write can be torn, so any data after
-            // this frame means corruption.
+            // The segment header is missing, but the first frame is valid. A torn write can cause this, because a
+            // single write stores both. With `forceSync` on, only the last write can be torn, so any data after this
+            // frame means corruption.
             let rest = segment.get(frame.after.offset as usize..).unwrap_or_default();
             if let Behind::Synced(behind) = frames_behind(segment, at, log_id, sequence) {
                 return Err((0, format!("no segment header, but a valid frame at offset {behind}")));
@@ -336,16 +336,16 @@ enum Behind {
     Nothing,
     /// There are valid frames after the offset, but all of them were acknowledged without a sync.
     Unsynced,
-    /// There are valid frames after the offset, and at least one was synced before it was acknowledged. Holds the
-    /// offset of the first synced frame.
+    /// Valid frames follow the given offset, and at least one of them was synced before it was acknowledged. The value
+    /// is the position of the first synced frame, in bytes from the start of the segment.
     Synced(u64),
 }
 
 fn frames_behind(segment: &[u8], at: usize, log_id: u64, sequence: u64) -> Behind {
     let mut behind = Behind::Nothing;
     for (index, block) in segment.chunks_exact(BLOCK_LEN).enumerate().skip(at / BLOCK_LEN + 1) {
-        // A block of client data cannot pass for a frame header here. It would have to contain the log id, which is
-        // random and never sent over the network.
+        // This loop also visits blocks of client data, but a client cannot make such a block look like a frame header.
+        // A header must contain the log id, which is random and never sent over the network.
         let Some(header) = FrameHeader::decode(block) else { continue };
         if header.log_id == log_id && header.sequence == sequence && header.block as usize == index {
             if header.flags & FLAG_UNSYNCED == 0 {

@@ -40,9 +40,9 @@ pub struct LogTail {
 pub struct LogRepairs {
     /// A torn write to discard.
     pub torn: Option<TornWrite>,
-    /// Set if the segments end before the recovered snapshot, which means that the log directory is an older copy. The
-    /// value is the last zxid of the segments. [`LogTail::end`] then has the snapshot's zxid, and the log continues
-    /// from there in a new segment.
+    /// Set if the log ends at an earlier zxid than the recovered snapshot. This means that the log directory is an
+    /// older copy. The value is the last zxid in that log. In this case [`LogTail::end`] has the snapshot's zxid, and
+    /// the log continues from there in a new segment.
     pub behind_snapshot: Option<Zxid>,
     /// Files to remove, because they are obsolete or their first write was torn.
     pub obsolete: Vec<String>,
@@ -84,8 +84,8 @@ pub(super) struct ReplayEnd<'a> {
 }
 
 impl ReplayEnd<'_> {
-    /// Checks that the remaining files and the durable marker are consistent with a log that ends where the replay
-    /// stopped.
+    /// Checks that the log really ends where the replay stopped. It looks for evidence of later records in the
+    /// remaining files and in the marker file, which records how far the log is durable.
     pub(super) fn check(&self, disk: &mut dyn Disk) -> Result<(LogTail, LogRepairs), StorageError> {
         let index = self.index;
         let is_behind = self.is_behind_snapshot();
@@ -151,8 +151,8 @@ impl ReplayEnd<'_> {
         };
         for (expected, &(sequence, len)) in (first..).zip(&self.index.unopened) {
             let name = segment_name(sequence);
-            // Skip the next two checks if the log ends before the snapshot's zxid. Such a log is an outdated copy, and
-            // may contain stray later segments.
+            // The next two checks treat a later segment as proof that part of the log is missing. Skip them if the log
+            // ends before the snapshot's zxid. Such a log is an outdated copy, so it may have stray later segments.
             let is_unexpected = !self.is_behind_snapshot();
             if is_unexpected && sequence != expected {
                 let what = format!("the later segment {name} exists");
@@ -169,9 +169,9 @@ impl ReplayEnd<'_> {
                 continue;
             }
             let bytes = read_range(disk, &name, 0, len.min(SEGMENT_LEN_MAX) as usize)?;
-            // `check_unopened` needs a log id. If no segment header supplies one, take the id from the marker or from
-            // the first frame. A wrong id fails the CRC check, because the first value of the CRC chain is derived from
-            // the log id.
+            // `check_unopened` needs the log id, which normally comes from a segment header. If no header is available,
+            // take the id from the marker file, or else from the first frame. A wrong id cannot go unnoticed: the CRC
+            // chain starts from the log id, so the CRC check would fail.
             let log_id = self
                 .index
                 .log_id
@@ -262,8 +262,8 @@ pub(super) fn classify_tail(
         bytes.truncate(bytes.len() / SECTOR_LEN * SECTOR_LEN);
         bytes.resize(info.header.segment_len as usize, 0);
         if let FrameCheck::Good(frame) = check_frame(&bytes, at.offset as usize, info.header.log_id, at) {
-            // The file ends within the frame's zero padding. Treat the frame as a torn write, although its records are
-            // intact.
+            // The frame is valid with the added zeros, so the file lacks only zeros at the frame's end (its padding).
+            // The records are intact, but still treat the frame as a torn write.
             return Ok(Tail::Torn { offset: info.len, len: frame.after.offset - at.offset });
         }
     }

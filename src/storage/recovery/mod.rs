@@ -1,19 +1,21 @@
 //! Recovery: loads the newest valid snapshot, then replays the log after it.
 //!
-//! A corrupted snapshot is skipped only if the log can rebuild the state from an older snapshot or from the beginning.
-//! Otherwise recovery fails with that snapshot's error. Recovery never modifies the directory.
+//! If a snapshot is corrupted, recovery tries to rebuild the state without it. It replays the log on top of an older
+//! snapshot, or on top of an empty tree. If the log does not reach back far enough, recovery fails and reports the
+//! corrupted snapshot. Recovery never modifies the directory.
 //!
-//! If the log ends before the newest snapshot's zxid, or is missing, the server continues from that snapshot. A
-//! snapshot holds only transactions that were already durable in the log, so it is safe to use. For the same reason, a
-//! log that ends earlier can only be an outdated copy. Such a copy can appear after a restore from backups, or if
-//! `dataLogDir` is on another device.
+//! The log may be missing, or may end before the newest snapshot's zxid. The server then continues from that snapshot.
+//! This is safe, because a snapshot holds only transactions that were already durable in the log.
+//!
+//! Since the log once held all those transactions, a shorter log must be an outdated copy. Such a copy can appear after
+//! a restore from backups, or if `dataLogDir` is on another device.
 //!
 //! An outdated or missing log loses the writes that the server acknowledged after the snapshot. An ensemble member
 //! therefore marks its history as in doubt ([`Epochs::after_loss`]), and elections ignore its vote.
 //!
-//! The vote counts again in two cases. In the first, the member has received a leader's history. In the second, all
-//! other voters have reported their histories to the member. The second case lets an ensemble elect a leader after all
-//! its members were restored from backups.
+//! The member's vote counts again once the member has received a leader's history. It also counts once all other voters
+//! have reported their histories to the member. Without this second rule, an ensemble could never elect a leader after
+//! all its members were restored from backups.
 //!
 //! This file decides which snapshot and which log to trust. `load_snapshot` and `replay_log` do the
 //! decoding, in parallel where that pays off.
@@ -95,8 +97,8 @@ pub fn recover(
     if let Some(newest) = newest
         && tail.end.zxid < newest
     {
-        // The newest snapshot is corrupted and the log does not reach that snapshot's zxid, so data is lost. Return the
-        // snapshot's error.
+        // Data is lost: the newest snapshot is corrupted, and the log ends before that snapshot's zxid. Return the
+        // error from loading that snapshot.
         return Err(passed_over.swap_remove(0));
     }
     let mut has_lost_records = repairs.behind_snapshot.is_some();
@@ -129,7 +131,8 @@ pub fn recover(
 }
 
 /// Reads the epochs of an ensemble member, and decides whether they must be saved again. `last` is the last zxid in the
-/// member's data. `has_lost_records` is true if a snapshot shows that the log is too old or missing.
+/// member's data. `has_lost_records` is true if recovery found a snapshot without a log, or a log that ends before the
+/// snapshot.
 fn member_epochs(
     disk: &mut dyn Disk,
     last: Zxid,
@@ -231,7 +234,8 @@ fn candidates(disk: &mut dyn Disk, index: &LogIndex) -> Result<Candidates, Stora
     Ok(found)
 }
 
-/// The state that the replay starts from, and the newer snapshots that were skipped because they are corrupted.
+/// The state from which the replay starts. This struct also lists any newer snapshots that recovery skipped because
+/// they are corrupted.
 struct Chosen {
     start: Start,
     /// The errors of the corrupted snapshots, newest first.
@@ -252,8 +256,8 @@ fn load_newest_valid(
     let mut passed_over = Vec::new();
     let mut damaged = Vec::new();
     for (zxid, name) in snapshots {
-        // An older snapshot is useless if the log does not reach back to it. In that case stop, and report the
-        // corruption of the newer snapshot.
+        // After a corrupted snapshot, recovery can fall back to an older one only if the log reaches back that far. If
+        // the log does not, stop searching and report the corruption.
         if !passed_over.is_empty() && index.replay(*zxid).is_err() {
             break;
         }

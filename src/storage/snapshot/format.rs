@@ -22,7 +22,7 @@
 //!     56       payload, zeros to the end of the block
 //! ```
 //!
-//! The header and the footer have the following payload. In the footer, the counts are those of the records actually
+//! The header and the footer both have the payload below. The footer's counts say how many records were actually
 //! written.
 //!
 //! ```text
@@ -89,8 +89,9 @@ pub fn temporary_name(zxid: Zxid) -> String {
     format!("{}.tmp", snapshot_name(zxid))
 }
 
-/// The temporary file name of a snapshot from the leader while it is being installed. Recovery ignores this file, even
-/// a complete one, until the installation has also created a new log. That log starts after the snapshot.
+/// The temporary file name under which a learner installs a snapshot from the leader. The installation first writes
+/// this file, and then creates a new log that starts after the snapshot. Until that log exists, recovery ignores the
+/// file, even if the file is complete.
 pub fn installed_name(zxid: Zxid) -> String {
     format!("{}.install", snapshot_name(zxid))
 }

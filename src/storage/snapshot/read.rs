@@ -194,8 +194,8 @@ impl SnapshotReader {
         self.ahead.drain(..self.used);
         self.used = 0;
         let have = self.ahead.len();
-        // Cap the buffer at the file size, so that neither a corrupted length nor a small file causes a large
-        // allocation.
+        // Never make the buffer larger than the rest of the file. A corrupted length field could otherwise cause a huge
+        // allocation. The cap also avoids allocating `READ_LEN` bytes for a small file.
         let left = disk.len(self.file)?.saturating_sub(self.judge.offset());
         let want = len.max(READ_LEN).min(usize::try_from(left).unwrap_or(usize::MAX)).max(have);
         self.ahead.resize(want, 0);

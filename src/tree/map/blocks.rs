@@ -17,9 +17,12 @@
 //!                                 o ─▶ o ─▶ o ...
 //! ```
 //!
-//! The global lists are lock-free. Batches are pushed one at a time and taken all at once, which avoids the ABA
-//! problem. As with tree nodes, memory is kept for reuse and never returned to the system. A freed block can only be
-//! reused for the same size. To limit the memory that this wastes, only short blocks are allocated here ([`LEN_MAX`]).
+//! The global lists are lock-free. A thread pushes one batch at a time, but always takes all batches of a list at once.
+//! This avoids the ABA problem.
+//!
+//! Freed blocks are never returned to the system, just like freed tree nodes. They are kept for later allocations of
+//! the same size, so some memory may stay unused. To limit that waste, this module allocates only short blocks
+//! ([`LEN_MAX`]).
 //!
 //! To let valgrind and the address sanitizer see each block, build with `--cfg zoo_map_unpooled`.
 
@@ -48,8 +51,8 @@ const CLASSES: usize = LEN_MAX / STEP + 1 + if cfg!(test) { 1 } else { 0 };
 const CLASS_MIN: usize = size_of::<Free>() / STEP;
 /// How many free blocks of one size a thread keeps before it moves them to the global list.
 const KEPT_MAX: u32 = 1024;
-/// The minimum size of a chunk, which is a large allocation from which a thread cuts its blocks. The more memory a
-/// thread has allocated, the larger its next chunk is, up to the size of a huge page.
+/// The minimum size of a chunk, in bytes. A thread allocates memory in large chunks and splits them into blocks. Each
+/// new chunk is as large as the thread's earlier chunks together, but no larger than a huge page.
 const CHUNK_LEN_MIN: usize = 16 << 10;
 
 /// A free block.
@@ -86,8 +89,8 @@ struct Own {
 struct List {
     first: *mut Free,
     len: u32,
-    /// Spare batches of free blocks, which this thread has taken from the global list. When the blocks at `first` are
-    /// used up, the next batch takes their place.
+    /// Spare batches of free blocks that this thread has taken from the global list. When the free list at `first` runs
+    /// out, it is refilled with the next of these batches.
     batches: *mut Free,
 }
 
@@ -131,8 +134,8 @@ pub(super) unsafe fn free(block: NonNull<u8>, layout: Layout) {
     // long, word-aligned and unused.
     let own = OWN.try_with(|own| unsafe { (*own.get()).free(block, class) });
     if own.is_err() {
-        // SAFETY: the block is large enough for a `Free`, word-aligned and unused. With both links null, it is a valid
-        // batch of one block.
+        // SAFETY: the block is unused, word-aligned and large enough for a `Free`. `put_aside` expects a batch of free
+        // blocks. This block is a valid batch on its own, because its `next` and `next_batch` pointers are null.
         unsafe {
             block.write(Free { next: ptr::null_mut(), next_batch: ptr::null_mut() });
             put_aside(block, class);

@@ -18,8 +18,8 @@ use super::{Entry, Heap, Map};
 /// Entries collected for building one or more maps.
 pub struct Leaves<E: Entry> {
     heap: Heap,
-    /// For each leaf: the rank of its hash (the sort key for trie order), and a slot that points to the leaf. The slot
-    /// is cleared when the leaf becomes part of a map.
+    /// The leaves collected so far. The `u64` is the rank of the leaf's hash: sorting by rank puts the leaves in trie
+    /// order. The `Slot` points to the leaf, and is cleared when the leaf becomes part of a map.
     leaves: Vec<(u64, Slot)>,
     entries: PhantomData<E>,
 }
@@ -30,8 +30,9 @@ unsafe impl<E: Entry> Send for Leaves<E> {}
 unsafe impl<E: Entry> Sync for Leaves<E> {}
 
 impl<E: Entry> Leaves<E> {
-    /// Creates an empty collection of leaves. The maps that are built from them are later moved to another heap, which
-    /// must have the seed `heap_seed`. Do not call `Heap::cut` on that heap until the maps have been moved.
+    /// Creates an empty collection of leaves, from which maps can be built. [`Leaves::finish`] later moves those maps
+    /// to a destination heap, whose hash seed must be `heap_seed`. Do not freeze a version of that heap (`Heap::cut`)
+    /// until all the maps have moved there.
     pub fn new(heap_seed: u64) -> Self {
         Self { heap: Heap::new(heap_seed), leaves: Vec::new(), entries: PhantomData }
     }
@@ -98,9 +99,11 @@ impl<E: Entry> Leaves<E> {
         Ok(Map { root, len: leaves.len(), entries: PhantomData })
     }
 
-    /// Builds a map of the entries in the index ranges `places`. Entries are indexed in the order in which they were
-    /// added. The keys of the selected entries must be distinct. The map is usable only after [`Leaves::finish`] has
-    /// moved its nodes to the heap that will edit it.
+    /// Builds a map from some of the added entries. `places` selects them by ranges of indexes, where index 0 is the
+    /// first entry that was added. The selected entries must have distinct keys.
+    ///
+    /// Call [`Leaves::finish`] before using the map. That call moves the map's nodes to the heap that is used for later
+    /// edits.
     ///
     /// # Panics
     /// If one of the entries already belongs to a map.
@@ -117,8 +120,8 @@ impl<E: Entry> Leaves<E> {
         Map { root: self.heap.build(&scratch.0, 0), len: scratch.0.len(), entries: PhantomData }
     }
 
-    /// Moves the nodes of all maps that `take_map` has built to `heap`. From then on, that heap is used to edit these
-    /// maps. Drops the entries that were not put into any map.
+    /// Hands the maps that `take_map` has built over to `heap`, which takes ownership of their nodes. All later edits
+    /// of these maps must use `heap`. Entries that were not put into any map are dropped.
     ///
     /// # Panics
     /// If `heap` has a different seed, or if `Heap::cut` has already been called on it.

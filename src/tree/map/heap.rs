@@ -1,7 +1,8 @@
 //! Tracks the tree versions that readers still use, and frees replaced nodes when none of these versions needs them.
 //!
-//! Only the writer owns the heap. The writer *cuts* a version by freezing it and starting the next one. A reader holds
-//! a *pin*, which is a reference to a cut version. A version is *live* as long as it has a pin.
+//! The heap belongs to the writer. To make a version available to readers, the writer freezes it and starts the next
+//! one. This is called *cutting* the version. A reader holds a reference to such a frozen version, called a *pin*. A
+//! version is *live* as long as it has a pin.
 //!
 //! Each node is *created* in some version `c`. It is *retired* in a later version `r`, when an edit replaces or removes
 //! it. So the node is visible in exactly the versions `v` with `c <= v < r`.
@@ -46,8 +47,8 @@ use super::node::Node;
 use super::part::{PARTS, Part, Passed};
 use super::pool::Pool;
 
-/// The maximum number of empty bags (garbage lists) kept for reuse. Each version needs a bag, and there can be one new
-/// version per write. Reuse then saves one allocation per write.
+/// The maximum number of empty bags (garbage lists) kept for reuse. Every version needs a bag, and every write may
+/// create a version. Without reuse, each such write would have to allocate a bag.
 const SPARE_BAGS_MAX: usize = 16;
 
 /// The maximum capacity, in nodes, of a bag (garbage list) that is kept for reuse. While a snapshot holds a version,
@@ -69,9 +70,10 @@ impl Pin {
         self.0.version
     }
 
-    /// Releases the parts of the map that a walk has already visited. Within those parts, nodes that the writer has
-    /// replaced can then be freed early. The caller must not read those parts of this version again; see the module
-    /// documentation.
+    /// Lets the writer free memory early while a reader is still walking through this version. `passed` identifies the
+    /// parts of the map that the reader has already visited. After this call, this pin no longer stops the writer from
+    /// freeing replaced nodes in those parts. So the caller must not read those parts of this version again; see the
+    /// module documentation.
     pub fn give_up(&self, passed: Passed) {
         // `Release` ordering ensures that all reads of these parts of the map happen before their nodes are freed.
         self.0.given_up.fetch_max(passed.0.0, Ordering::Release);
@@ -122,9 +124,9 @@ struct Version {
     /// Even then, the version stays in the heap's list until the retired nodes in `bag` are gone.
     pin: Option<Pin>,
     bag: Vec<Node>,
-    /// Retired nodes, with one list for each part of the map. A part is a subset of the map that a reader can release
-    /// early (see the `part` module). The lists stay empty until a reader first releases a part. From then on, nodes
-    /// move here from `bag`.
+    /// The retired nodes, sorted into one list for each part of the map. A part is a subset of the map that a reader
+    /// can release early (see the `part` module). Retired nodes start out in `bag`, and move to these lists only once a
+    /// reader has released a part.
     parts: Vec<Vec<Node>>,
     /// The index in `parts` at which `take_before` resumes its search. All lists before this index are empty.
     first_part: usize,
@@ -138,8 +140,8 @@ impl Version {
     /// node until its readers have released the part of the map that contains the node. A version without readers needs
     /// no retired nodes.
     ///
-    /// The search moves nodes that are still needed from `bag` to `parts`. Each move decrements `budget`, and the
-    /// search of `bag` stops when `budget` reaches zero.
+    /// `budget` limits the search through `bag`. When the search finds a node that is still needed, it moves the node
+    /// to `parts` and decrements `budget`. It stops searching `bag` when `budget` reaches zero.
     fn take(&mut self, budget: &mut usize) -> Option<Node> {
         let Some(pin) = &self.pin else {
             return self.bag.pop().or_else(|| self.take_before(PARTS));
@@ -170,8 +172,8 @@ impl Version {
             if node.is_some() {
                 return node;
             }
-            // This list stays empty from now on, so free its memory. The readers have released this part, and `take`
-            // adds nodes only to the lists of unreleased parts.
+            // Free the list's memory, because no node will be added to it again. `take` adds a node only if the readers
+            // still need the node's part of the map. They have already released this part.
             self.parts[self.first_part] = Vec::new();
             self.first_part += 1;
         }
@@ -201,9 +203,11 @@ pub struct HeapStats {
 /// The writer's state for all maps that are versioned together: hash seed, current version number, live versions and
 /// retired nodes.
 ///
-/// Dropping the heap leaks all nodes reachable from a current root, so call [`Map::clear`](super::Map::clear) first. A
-/// `Pin` keeps the nodes of its version alive, even after the heap is dropped. They are freed when the last `Pin` is
-/// dropped.
+/// Call [`Map::clear`](super::Map::clear) on every map before you drop the heap. Otherwise the nodes that are still in
+/// a map are leaked.
+///
+/// A `Pin` may outlive the heap, and still keeps the nodes of its version alive. Those nodes are freed when the last
+/// `Pin` is dropped.
 pub struct Heap {
     seed: u64,
     current: u64,
@@ -278,10 +282,10 @@ impl Heap {
                     Some(older) if node.version() <= self.versions[older].number => {
                         self.versions[older].bag.push(node);
                     }
-                    // SAFETY: no reader can reach the node. Newer live versions do not contain the node (see the bag
-                    // invariants in the module documentation). The readers of the version at `index` have released the
-                    // node. Older live versions were frozen before the node was created. No other bag holds the node,
-                    // so it is freed only once.
+                    // SAFETY: no reader of any version can reach the node. The readers of the version at `index` have
+                    // released it. Newer live versions no longer contain it (see the invariants in the module
+                    // documentation). Older live versions never contained it, because they were frozen before it was
+                    // created. The node is also freed only once, because it is in no other bag.
                     _ => unsafe { self.free_retired(node) },
                 }
             }
@@ -303,8 +307,8 @@ impl Heap {
         true
     }
 
-    /// Rolls the heap back to an older version, the one that `to` pins. Later edits may have retired some nodes of that
-    /// version. These nodes become part of the current version again.
+    /// Rolls the heap back to the older version that `to` pins. Later edits may have retired nodes of that version,
+    /// which marks them to be freed. The rollback puts those nodes back in use.
     ///
     /// The caller must also call [`Map::rewind`](super::Map::rewind) on each map before it edits that map again. That
     /// call frees the map's newer nodes.
@@ -321,10 +325,9 @@ impl Heap {
                 break;
             }
             assert!(version.number != to || !version.abandoned, "rewind to version {to}, which a rewind abandoned");
-            // Remove the nodes of version `to` from the bags, because the rewind makes them part of the current version
-            // again. The creation version is enough to recognize them. This loop visits only `to` and newer versions,
-            // whose bags hold only nodes that were retired after `to`. So any node here that was created at or before
-            // `to` is visible in `to`.
+            // The rewind makes the nodes of version `to` current again, so take them out of the bags of retired nodes.
+            // This loop visits only the bags of `to` and newer versions, so every node here was retired after `to`.
+            // Such a node belongs to `to` exactly if it was created in `to` or earlier.
             let stats = &mut self.stats;
             version.bags().for_each(|bag| {
                 bag.retain(|node| {
@@ -438,7 +441,7 @@ impl Drop for Heap {
             pool.leak();
         }
         assert!(self.graveyard.left.set((left, pool)).is_ok(), "a heap was dropped twice");
-        // The remaining nodes now belong to the graveyard. They are freed once the heap and every `Pin` have been
-        // dropped.
+        // Readers may still use the remaining nodes, so the graveyard now keeps them alive. It frees them once the heap
+        // and every `Pin` have been dropped.
     }
 }

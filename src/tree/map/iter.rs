@@ -130,9 +130,9 @@ impl<'a, E: Entry> Iter<'a, E> {
 }
 
 impl<E: Entry> Map<E> {
-    /// Compares two versions of a map without visiting the nodes that they share. Returns the entries that only `self`
-    /// has and those that only `other` has. Both lists may also contain unchanged entries that are stored near a
-    /// changed one in the trie.
+    /// Compares two versions of a map, and skips the nodes that they share. Returns two lists: the entries that only
+    /// `self` has, and the entries that only `other` has. The result is not exact. An unchanged entry may appear in
+    /// both lists if the trie stores it near a changed entry.
     pub fn differences<'a>(&'a self, other: &'a Self) -> (Vec<&'a E>, Vec<&'a E>) {
         let (mut own, mut others) = (Vec::new(), Vec::new());
         let mut open = vec![(&self.root, &other.root)];

@@ -70,9 +70,9 @@ pub trait Entry: Clone + Send + Sync + 'static {
     /// The lookup key.
     type Key: ?Sized;
 
-    /// Whether a map with this entry type is divided into parts (see the `part` module). A reader of such a map can
-    /// release each part as soon as it has read that part. Must be false if the map is nested in an entry of another
-    /// map.
+    /// Whether maps with this entry type are divided into parts (see the `part` module). Parts save memory, because a
+    /// reader can release each part as soon as it has read it. The value must be false for a map that is nested in an
+    /// entry of another map.
     const HAS_PARTS: bool = false;
 
     /// The entry's key, which never changes while the entry is in a map.
@@ -208,9 +208,9 @@ impl<E: Entry> Map<E> {
         Iter::from(self, cursor)
     }
 
-    /// Returns a second handle to this map, without copying any node. Each new version gets its handle this way.
-    /// Cloning an entry also calls this for the entry's nested maps. The caller must follow the rules in the module
-    /// documentation.
+    /// Returns a second handle to this map, without copying any node. The caller must follow the rules in the module
+    /// documentation. This function has two uses: it gives each new version its handle, and it gives a cloned entry its
+    /// nested maps.
     pub(in crate::tree) fn share(&self) -> Self {
         Self { root: self.root, len: self.len, entries: PhantomData }
     }
@@ -271,7 +271,8 @@ impl<E: Entry> Map<E> {
         unsafe { retire_leaf(heap, leaf, 0, part_of::<E>(hash)) };
         let less = match place {
             None => Slot::EMPTY,
-            // SAFETY: the bucket is in this map, and the next step replaces the only reference to it with the result.
+            // SAFETY: the bucket is in this map. `put_less` below overwrites the only reference to the bucket with the
+            // slot that `without` returns.
             Some((bucket, index)) => unsafe { heap.without(bucket, index, trail.part::<E>()) },
         };
         self.put_less(heap, trail, less);
@@ -310,9 +311,9 @@ impl<E: Entry> Map<E> {
         *self = Self::new();
     }
 
-    /// Rolls this map back to version `to`. The argument `was` must be the handle to this map that was taken for
-    /// version `to`. The caller must also roll back the heap with [`Heap::rewind`]. The cost is proportional to the
-    /// number of nodes created since version `to`.
+    /// Rolls this map back to version `to`. `was` must be this map as it was in that version: the handle that `share`
+    /// returned at the time. The caller must also roll back the heap with [`Heap::rewind`]. The cost is proportional to
+    /// the number of nodes created since version `to`.
     pub fn rewind(&mut self, heap: &mut Heap, to: &Pin, was: &Self) {
         // SAFETY: in the current version, the nodes that are newer than `to` are reachable only from `self.root`. The
         // next line replaces that root with the root of `was`, which cannot reach those nodes.
@@ -355,11 +356,12 @@ impl<E: Entry> Map<E> {
         if own { KeyPosition::Own(leaf, place) } else { KeyPosition::Shared(leaf, place) }
     }
 
-    /// Replaces a leaf and returns the new one. Retires the old leaf but not its nested maps.
+    /// Replaces a leaf and returns the new one. The old leaf is retired: the heap frees it once no reader can see it.
+    /// The maps nested in the old leaf are not retired.
     ///
     /// # Safety
-    /// `leaf` may be visible in older versions (it is not writer-owned). `trail` and `place` give its position in this
-    /// map.
+    /// `leaf` must be in this map, at the position that `trail` and `place` describe. It must be a leaf that the writer
+    /// does not own, that is, one that older versions may share.
     unsafe fn replace(
         &mut self,
         heap: &mut Heap,
@@ -441,9 +443,9 @@ impl<E: Entry> Map<E> {
     /// # Safety
     /// `trail` must lead to `bucket`.
     unsafe fn push_to_bucket(&mut self, heap: &mut Heap, trail: Trail, bucket: Bucket, new: Slot, hash: u64) {
-        // SAFETY: the bucket is in this map, so it is alive. It is modified in place only if it belongs to the current
-        // version, which has no readers yet. Whenever it is not modified in place, its leaves move to a new node.
-        // `self.put` then redirects the only reference to the bucket to that node.
+        // SAFETY: the bucket is in this map, so it is alive. The code below modifies it in place only if it belongs to
+        // the current version, which has no readers yet. In all other cases, the leaves move to a new node. Only one
+        // slot points to the old bucket, and `self.put` makes that slot point to the new node.
         unsafe {
             let len = bucket.len();
             let own = bucket.version() == heap.current();
@@ -505,8 +507,8 @@ impl Heap {
     /// `bucket` must be alive and belong to one of the writer's maps. The caller must store the returned slot in the
     /// parent, in place of the bucket's old slot.
     unsafe fn without(&mut self, bucket: Bucket, index: usize, part: Part) -> Slot {
-        // SAFETY: the caller guarantees that the bucket is alive. The bucket is modified in place only if the writer
-        // owns it, which means that it was created in the current version.
+        // SAFETY: the caller guarantees that the bucket is alive. This block modifies the bucket in place only if the
+        // bucket was created in the current version. No reader can see such a bucket yet.
         unsafe {
             let slots = bucket.slots();
             if slots.len() == 2 {

@@ -13,9 +13,11 @@
 //!   leaf     version | entry
 //! ```
 //!
-//! Every node begins with the number of the version that created it. The writer alone may modify a node, and only until
-//! `Heap::cut` ends that version. To change an immutable node, the writer copies the node and its ancestors into the
-//! current version. So a parent is never older than its child.
+//! Every node begins with the number of the version that created it. The writer may modify the nodes of the current
+//! version in place. Once `Heap::cut` ends that version, its nodes are immutable.
+//!
+//! To change an immutable node, the writer copies the node and its ancestors into the current version. So a parent is
+//! never older than its child.
 //!
 //! A slot has 48 bits for the address. That is enough, because user-space addresses fit in 47 bits on x86-64 and 48 on
 //! AArch64. A program can ask mmap for higher addresses, but allocators do not. [`Slot::new`] checks the address of
@@ -39,8 +41,8 @@ const FANOUT_BITS: u32 = FANOUT.trailing_zeros();
 pub(super) const DEPTH_MAX: usize = (u64::BITS - TAG_BITS) as usize / FANOUT_BITS as usize;
 /// A bucket that would grow beyond this many leaves becomes a branch.
 pub(super) const BUCKET_SPLIT: usize = 30;
-/// A branch that shrinks to this many leaves becomes a bucket. Half of [`BUCKET_SPLIT`], so that adding and removing
-/// one key in turn does not split and join each time.
+/// A branch that shrinks to this many leaves becomes a bucket. The value is only half of [`BUCKET_SPLIT`]. If the two
+/// were equal, repeatedly adding and removing one key would convert between bucket and branch every time.
 pub(super) const BUCKET_JOIN: usize = BUCKET_SPLIT / 2;
 
 const TAG_BITS: u32 = 16;
@@ -145,8 +147,9 @@ impl Slot {
     /// The number of leaves below this slot, determined without reading the node. A slot that points to a branch does
     /// not store this number, so its weight is `u16::MAX`.
     ///
-    /// After a removal, the map adds up the weights of a branch's children. If the sum is small, it replaces that
-    /// branch with a bucket. The large weight prevents this when one of the children is itself a branch.
+    /// The map uses weights to shrink the trie after a removal. If the weights of a branch's children add up to a small
+    /// number, the map replaces that branch with a bucket. The weight `u16::MAX` prevents this when one of the children
+    /// is itself a branch.
     pub(super) fn weight(self) -> usize {
         match self.0.addr() & KIND_MASK {
             0 => 0,
@@ -200,8 +203,8 @@ impl Bucket {
     /// Allocates a bucket for at least `cap` leaves. Buckets come in only a few sizes, so freed buckets are easy to
     /// reuse.
     ///
-    /// The sizes are chosen so that the pool can also reuse a freed bucket's memory for leaves, without waste. A leaf
-    /// takes 104 bytes for a znode and 16 bytes for a child name. Each bucket size is an exact sum of such leaf sizes.
+    /// The pool can also split a freed bucket into leaves. A leaf takes 104 bytes for a znode and 16 bytes for a child
+    /// name. Each bucket size is an exact sum of such leaf sizes, so the split wastes no memory.
     pub(super) fn allocate(pool: &mut Pool, version: u64, cap: usize) -> Self {
         const CAPS: [usize; 7] = [2, 6, 13, 17, 21, 25, BUCKET_SPLIT];
         // A bucket exceeds the largest of these sizes only if the hashes of its keys collide.

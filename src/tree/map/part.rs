@@ -1,7 +1,8 @@
 //! Divides a map into parts that a single-pass reader can release one by one.
 //!
 //! Releasing parts early saves memory during a snapshot. Normally a version keeps all its nodes alive as long as it has
-//! a reader. A snapshot reads its version for many seconds, while clients replace thousands of entries per second.
+//! a reader. A snapshot reads its version for many seconds, while clients replace thousands of entries per second. All
+//! the replaced entries would stay in memory until the snapshot ends.
 //!
 //! But the snapshot reads each entry only once, so it does not need the parts that it has already written. It releases
 //! these parts ([`Pin::give_up`](super::Pin::give_up)), and [`Heap`](super::Heap) frees them early.
@@ -29,7 +30,7 @@ pub(super) const PARTS: usize = FANOUT * FANOUT;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Part(pub(super) u8);
 
-/// The progress of a walk over the map. It holds the first part of the map that the walk has not finished.
+/// Records how far a walk over the map has come. The walk has finished all parts before the one that is stored here.
 #[derive(Clone, Copy, Debug)]
 pub struct Passed(pub(super) Part);
 
@@ -45,15 +46,15 @@ impl Part {
     /// The part to which a leaf with this hash belongs.
     #[inline(always)]
     pub(super) fn of_hash(hash: u64) -> Self {
-        // The lowest byte of the hash holds the two 4-bit digits that identify the part. A walk is ordered by the first
-        // digit, but that digit is in the low half of the byte. Swap the halves, so that part numbers ascend in walk
-        // order.
+        // Parts must be numbered in the order in which a walk of the map visits them. The walk sorts by the first 4-bit
+        // digit of the hash, and then by the second. Both digits are in the hash's lowest byte, but the first digit is
+        // its low half. So swap the two halves of that byte.
         Self((hash as u8).rotate_left(4))
     }
 
-    /// Returns the `Part` of a node directly below the root. `first` is the node's index among the root's children. A
-    /// walk needs this node until it has visited all of the node's descendants. So the node belongs to the last part of
-    /// its subtree, for example to part 0x1f if `first` is 1.
+    /// Returns the `Part` of the root's child at index `first`. That child belongs to the last part of its own subtree,
+    /// for example to part 0x1f if `first` is 1. It cannot be released earlier, because a walk needs it until the walk
+    /// has visited all of its descendants.
     #[inline(always)]
     pub(super) fn below(first: usize) -> Self {
         Self::at(first, FANOUT - 1)

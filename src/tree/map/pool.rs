@@ -8,13 +8,16 @@
 //! This pool instead reuses the most recently freed node of the requested size, which is still cached. Nodes have no
 //! allocator header and are packed in chunks.
 //!
-//! If the free list of the requested size is empty, the pool splits a larger free block before it uses fresh memory.
-//! This matters because a growing map leaves many larger blocks unused. The map's buckets fill up evenly, so they all
-//! outgrow their blocks and free them at about the same time. Without splitting, a tree that grew to a million znodes
-//! would waste a tenth of its node memory on these blocks.
+//! If the free list of the requested size is empty, the pool splits a larger free block. It uses fresh memory only if
+//! there is no such block.
 //!
-//! The pieces of a split block are never merged again. Fragmentation is still bounded: the pool splits a block only
-//! when the number of nodes of one size reaches a new maximum.
+//! Splitting lets the pool reuse the blocks that a growing map leaves behind. The map's buckets fill up evenly, so they
+//! all move to bigger blocks at about the same time. Their old blocks are then free, but few new nodes need that size.
+//! Without splitting, these blocks would waste a tenth of the node memory in a tree that grew to a million znodes.
+//!
+//! The pieces of a split block are never merged again, but fragmentation is still bounded. The pool splits a block only
+//! when all blocks of the requested size are in use. Freed pieces are therefore reused before another block is split
+//! for their size.
 //!
 //! Chunks return to the system only when the pool is dropped. A shrinking tree keeps its memory for later growth.
 //!
@@ -38,9 +41,9 @@ const CHUNK_LEN_MAX: usize = HUGE_PAGE_LEN;
 /// The huge page size on x86-64, and on AArch64 with 4 KiB base pages.
 pub(super) const HUGE_PAGE_LEN: usize = 2 << 20;
 
-/// Keeps the pool from splitting free blocks that have the size of a branch. The value is the bit of their free list in
-/// `non_empty`. These blocks will soon be needed again: each batch of writes allocates as many branches as it frees. A
-/// growing tree needs even more.
+/// The bit in `Pool::non_empty` for the free list of branch-sized blocks. The pool never splits these blocks for
+/// smaller nodes, because new branches will soon need them. Each batch of writes allocates as many branches as it
+/// frees, and even more if the tree is growing.
 const WHOLE: u64 = 1 << (BRANCH_LEN / STEP);
 
 const _: () = assert!(POOLED_MAX.is_multiple_of(STEP) && CHUNK_LEN_MIN > POOLED_MAX);
@@ -195,8 +198,9 @@ impl Pool {
             }
         }
         self.non_empty |= other.non_empty;
-        // Keep the unused remainder of a chunk only if the largest pooled node fits in it. `add_chunk` later uses such
-        // a remainder in place of a new chunk. `allocate` then places a node there without checking that it fits.
+        // Keep the unused remainder of a chunk only if the largest pooled node fits in it. A smaller remainder would be
+        // unsafe. `add_chunk` later uses a remainder as if it were a new chunk, and `allocate` assumes that any node
+        // fits there.
         let rests = [(NonNull::new(other.rest), other.rest_len)];
         let rests = rests.into_iter().filter_map(|(rest, len)| Some((rest?, len))).chain(other.other_rests.drain(..));
         self.other_rests.extend(rests.filter(|&(_, len)| len >= POOLED_MAX.max(STEP)));
@@ -236,8 +240,8 @@ pub(super) fn chunk(len: usize) -> (NonNull<u8>, Layout) {
 
 /// Allocates from the system allocator.
 pub(super) fn system(layout: Layout) -> NonNull<u8> {
-    // SAFETY: `alloc` requires a nonzero size, and every layout in the map module has one. A node contains a version
-    // number, shared bytes contain a reference count, and a chunk is never empty.
+    // SAFETY: `alloc` requires a nonzero size. The map module allocates only nodes, shared bytes and chunks, and none
+    // of them is empty. A node holds at least a version number, and shared bytes hold at least a reference count.
     NonNull::new(unsafe { alloc(layout) }).unwrap_or_else(|| handle_alloc_error(layout))
 }
 

@@ -1,8 +1,10 @@
 //! Compact replacements for `Arc<[u8]>` and `Arc<str>`. A tree holds millions of them.
 //!
-//! `Arc` stores two 64-bit counts before its bytes; these types store one 32-bit count. A string handle is one word
-//! instead of two, because the length is stored next to the characters, which callers read anyway. With a 17-byte path
-//! and 100 bytes of data this saves 60 bytes per znode, including allocator overhead.
+//! These types save memory in two ways. First, they store one 32-bit reference count, whereas `Arc` stores two 64-bit
+//! counts. Second, a `SharedStr` is a plain pointer without a length, so it takes one word instead of two. The length
+//! is stored next to the text, which callers read anyway.
+//!
+//! For a znode with a 17-byte path and 100 bytes of data, this saves 60 bytes, including allocator overhead.
 //!
 //! ```text
 //!   SharedBytes   bytes ---.    len                 SharedStr   one word ---.
@@ -35,8 +37,9 @@ const LONG: u8 = u8::MAX;
 /// Immutable reference-counted bytes, shorter than 4 GiB. The handle is packed into 12 bytes.
 #[repr(C, packed(4))]
 pub struct SharedBytes {
-    /// Points to the value's first byte, and is aligned for a [`Count`]. The reference count precedes that byte in the
-    /// same allocation. An empty value has no allocation, and the pointer is dangling.
+    /// Points to the first byte of the value. The reference count is stored just before that byte, in the same
+    /// allocation. The pointer is therefore aligned for a [`Count`]. An empty value has no allocation, and its pointer
+    /// is dangling.
     bytes: NonNull<u8>,
     len: u32,
 }
@@ -128,8 +131,8 @@ impl Clone for SharedBytes {
 impl Drop for SharedBytes {
     #[inline]
     fn drop(&mut self) {
-        // Every owner decrements with Release, and the last one adds an Acquire fence. This orders all uses of the
-        // bytes before they are freed.
+        // Make sure that all uses of the bytes happen before the bytes are freed. For this, every owner decrements the
+        // count with Release, and the last owner adds an Acquire fence.
         if self.count().is_some_and(|count| count.fetch_sub(1, Ordering::Release) == 1) {
             fence(Ordering::Acquire);
             // SAFETY: the block was allocated with this layout, and this is its last owner.

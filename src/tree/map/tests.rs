@@ -56,8 +56,8 @@ impl Drop for Token {
 
 /// Hash mode with well-distributed hashes.
 const GOOD: u8 = 0;
-/// Hash mode in which the hashes of many keys are equal in all 48 bits that select branches. A bucket of such keys
-/// cannot be split. Some of these keys also have the same tag.
+/// Hash mode in which many keys collide. Their hashes are equal in all 48 bits that select branches, so a bucket of
+/// such keys cannot be split. Some of them are also equal in the remaining 16 bits (the tag).
 const COLLIDING: u8 = 1;
 /// Hash mode in which the keys take the same branch at every level of the trie except the last. This produces the
 /// deepest tries.
@@ -475,9 +475,9 @@ fn edits_within_a_version_copy_each_node_once() {
     world.end();
 }
 
-/// An old version must keep only its own nodes in memory. A node that a later version creates must be freed once it is
-/// retired (replaced or removed) and no version uses it. To make this possible, each version has its own list of
-/// retired nodes, called its bag.
+/// A reader that holds an old version must not keep the nodes of later versions in memory. The test holds one old
+/// version while it makes 20,000 edits. Each node that an edit replaces must be freed once no version uses it. To make
+/// this possible, each version has its own list of replaced nodes, called its bag.
 #[test]
 fn an_old_version_does_not_retain_nodes_of_later_versions() {
     let mut world = World::<GOOD>::new(3);
@@ -623,8 +623,9 @@ fn dropping_the_heap_frees_unpinned_entries() {
 #[cfg_attr(miri, ignore = "it leaks, as it should")]
 fn a_map_that_was_not_cleared_can_still_be_read() {
     let mut world = World::<GOOD>::new(8);
-    // Make the map large, because the allocator returns large freed blocks to the operating system. If dropping the
-    // heap wrongly frees the map's memory, the reads below then crash instead of passing by luck.
+    // Make the map large, so that a use after free crashes this test. The allocator returns only large freed blocks to
+    // the operating system. With a small map, the reads below could pass even if dropping the heap wrongly freed the
+    // map's memory.
     (0..40_000).for_each(|_| world.edit(40_000));
     let World { heap, map, model, .. } = world;
     let seed = heap.seed();
@@ -736,8 +737,8 @@ fn check_versions(reader: u64, seed: u64, newest: &Mutex<Newest>, done: &AtomicB
         assert_eq!(entries, map.len());
         assert_eq!(seen, sum, "a version changed under its reader");
         walks += 1;
-        // Dropping `pin` allows the writer to free this version's nodes. Only the pin's reference count ensures that
-        // the reads above happen before the nodes are freed.
+        // Dropping `pin` allows the writer to free this version's nodes, so the reads above must happen before that.
+        // The test relies on the pin's reference count for this ordering, and adds no other synchronization.
         drop(pin);
         thread::yield_now();
     }

@@ -31,8 +31,9 @@ fn large(view: &View) -> BTreeSet<u32> {
     view.large.iter().map(|large| large.count).collect()
 }
 
-/// The test removes the children of `/a/b` from the znode map but leaves them listed in their parent. Any code that
-/// visited them would therefore panic.
+/// Counting a large subtree or creating a quota must not visit the descendants. To prove this, the test removes the
+/// children of `/a/b` from the znode map, but leaves them listed in their parent. Any code that visited them would
+/// panic.
 #[test]
 fn a_new_quota_and_a_large_count_visit_no_descendant() {
     let mut tree = grown();

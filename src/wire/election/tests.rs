@@ -22,8 +22,8 @@ mod captured {
     /// round 20.
     pub(super) const FOLLOWING: &str =
         "00000001000000000000000200000000000000000000000000000014000000000000000000000002000000b2";
-    /// Server 1's notification after it adopted a vote that it had received in the old 28-byte format. That vote was
-    /// for leader 2, with zxid 0x500000000, in round 11.
+    /// The notification that server 1 sent after adopting another server's vote. That vote had arrived in the old
+    /// 28-byte format. It was for leader 2, with zxid 0x500000000, in round 11.
     pub(super) const AFTER_28_BYTES: &str =
         "0000000000000000000000020000000500000000000000000000000b000000000000000500000002000000b2";
     pub(super) const CONFIG: &str = "server.1=127.0.0.1:35805:45780:participant\n\

@@ -1,8 +1,11 @@
 //! ZAB's broadcast phase on an established leader: proposals, acks, commits, pings and syncs (Apache's
 //! `Leader.propose`, `processAck`, `tryToCommit`, `processSync`).
 //!
-//! The leader records each ACK when it arrives, but counts the ACKs only when the caller polls, once per batch. An ACK
-//! covers all proposals on its link up to its zxid, because a link is FIFO and a learner has a single log.
+//! The leader records each ACK when it arrives. It checks for a quorum only when the caller polls, which happens once
+//! per batch.
+//!
+//! An ACK is cumulative: it also acknowledges all earlier proposals on the same link. This holds because a link is FIFO
+//! and a learner has a single log.
 
 use bytes::Bytes;
 
@@ -12,9 +15,9 @@ use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket, withheld};
 use crate::zab::follows;
 
-/// Maximum number of moved sessions in one ping. The leader uses pings to tell a learner which of its sessions have
-/// moved to another server. If the list is full, a moved session is left out. The leader adds it to a later ping when
-/// the learner next reports activity for it.
+/// The maximum number of moved sessions that the leader lists in one ping. This list tells a learner which of its
+/// sessions have moved to another server. A session that does not fit is left out. If the learner reports activity for
+/// that session again, the leader lists it in a later ping.
 const MOVED_MAX: usize = 4096;
 
 /// An uncommitted proposal.
@@ -35,8 +38,8 @@ pub(super) struct PendingSync {
     pub(super) link: Option<LinkId>,
     /// The sync waits until this zxid is committed.
     after: Zxid,
-    /// The number of the ping round that a quorum must answer before the leader answers this `sync` request. It is the
-    /// first round that starts after the request's arrival.
+    /// The leader answers this `sync` only after a quorum has answered the ping round with this number. That round is
+    /// the first one that starts after the `sync` arrived.
     round: u64,
 }
 
@@ -59,9 +62,9 @@ impl Leader {
     /// At the last zxid of the epoch, the leader steps down instead of proposing (ZOOKEEPER-1277). The caller then
     /// drops this transaction and all other uncommitted ones.
     ///
-    /// `ends_batch` marks the last record of a batch. The leader commits only whole batches, because the caller can
-    /// take a snapshot only at the end of a batch. After a commit in mid-batch, the leader could not send a learner a
-    /// snapshot of the committed state.
+    /// `ends_batch` marks the last record of a batch. The leader commits only whole batches, because it may have to
+    /// send a learner a snapshot of the committed state. The caller can take such a snapshot only at the end of a
+    /// batch.
     ///
     /// # Panics
     /// If the leader is not established, or the zxid is not the next one.
@@ -102,8 +105,8 @@ impl Leader {
         self.acks_changed = true;
     }
 
-    /// Records the ACK of a proposal. Ignores duplicates, ACKs for zxids that were never proposed, and the ACK of
-    /// UPTODATE, whose zxid is the start of the epoch.
+    /// Records the ACK of a proposal. Ignores duplicate ACKs and ACKs for zxids that were never proposed. Also ignores
+    /// the learner's ACK of UPTODATE, which can be recognized by its zxid: the counter is 0.
     pub(super) fn ack(&mut self, id: LinkId, zxid: Zxid) {
         let Some(link) = self.links.get_mut(&id) else { return };
         if zxid.counter() == 0 || zxid > self.last_proposed || zxid <= link.acked {
@@ -197,8 +200,9 @@ impl Leader {
         }
     }
 
-    /// The greatest value that a quorum of servers has reached, such as an acknowledged zxid or an answered ping round.
-    /// Only values above `floor` are considered.
+    /// Returns the highest value that a quorum of servers has reached. `reached` holds each server's value, for example
+    /// the last zxid that it acknowledged or the last ping round that it answered. Values at or below `floor` are
+    /// ignored.
     pub(super) fn held_by_quorum<T: Ord + Copy>(&self, reached: Vec<(T, ServerId)>, floor: T) -> Option<T> {
         self.held_by(reached, floor, |servers| self.options.contains_quorum(servers))
     }
@@ -261,8 +265,9 @@ impl Leader {
         self.links.get(&link).is_some_and(|link| self.ending_in_steps.contains(&link.server))
     }
 
-    /// Whether all other voters are known to support closing a session in several transactions. A quorum is not enough,
-    /// because any voter may become the next leader.
+    /// Whether this leader may split the closing of a session into several transactions. It may do so only if it knows
+    /// that every other voter supports this. Support from a quorum is not enough, because any voter may become the next
+    /// leader.
     pub fn may_end_in_steps(&self) -> bool {
         let voters = self.options.membership.participants().map(|member| member.id);
         voters.filter(|id| *id != self.options.my_id).all(|id| self.ending_in_steps.contains(&id))
@@ -278,12 +283,12 @@ impl Leader {
         }
     }
 
-    /// Rejects a [`LeaderAction::Revalidate`] without ending the session. Use this if the session is live, but the
-    /// learner is not allowed to own it.
+    /// Rejects a learner's request to take over a session ([`LeaderAction::Revalidate`]), but keeps the session alive.
+    /// Use this for a live session that the learner is not allowed to own.
     ///
-    /// A normal REVALIDATE reply can only reject a session as "expired", which would end the session for the client. So
-    /// this rejection travels in a ping instead. An Apache learner ignores it there, so its client gets no answer and
-    /// tries another server.
+    /// The leader sends this rejection in a ping, not in a REVALIDATE reply. A REVALIDATE reply could only say
+    /// "expired", and the client would then give up its session. An Apache learner ignores the rejection in the ping.
+    /// Its client gets no answer, and so tries another server.
     pub fn withhold(&mut self, link: LinkId, session: SessionId) {
         let (round, bytes, last) = (self.ping_round, self.proposed_bytes, self.last_proposed);
         let Some(entry) = self.links.get_mut(&link).filter(|link| link.moved.len() < MOVED_MAX) else { return };
@@ -293,12 +298,12 @@ impl Leader {
         }
     }
 
-    /// Queues a notice that tells a learner that `session` has moved to another server. Call this when the learner
-    /// still reports activity for that session.
+    /// Queues a notice for the learner on `link`, saying that `session` has moved to another server. Call this if the
+    /// learner still reports activity for the session after the move.
     ///
-    /// The notice waits for the next regular ping, because an Apache learner ignores it and keeps the client's
-    /// connection open. If the leader sent an extra ping for each notice, every further request of that client would
-    /// cause another ping.
+    /// The leader sends the notice with the next regular ping, not with an extra one. An Apache learner ignores the
+    /// notice and keeps the client's connection open, so it keeps reporting activity for the session. Each report
+    /// queues a new notice. With extra pings, every further request of that client would therefore cause another ping.
     pub fn still_elsewhere(&mut self, link: LinkId, session: SessionId) {
         if let Some(link) = self.links.get_mut(&link).filter(|link| link.moved.len() < MOVED_MAX) {
             link.moved.push(session);

@@ -1,23 +1,24 @@
-//! Lets a learner catch up before NEWLEADER. New records keep committing while the learner synchronizes. The leader
-//! sends those records only as fast as the connection allows.
+//! Sends a learner the records that commit while it synchronizes, so that it catches up before NEWLEADER. The leader
+//! sends these records only as fast as the connection allows.
 //!
 //! Clients keep writing while a learner receives and installs a snapshot. If the leader queued those writes for the
 //! learner, they would fill the leader's memory. So the leader first sends the committed records in pieces, and starts
 //! a piece only after the previous one has been sent. The records come from the [`History`], or from the log on disk if
 //! the history is too short. After the last piece, the leader sends NEWLEADER and then live traffic.
 //!
-//! A learner may need minutes to install a snapshot. Meanwhile, our learners report that they are still installing
-//! ([`INSTALLING`]). The leader then holds back the remaining records until the installation ends. An Apache learner
-//! sends no such report before NEWLEADER, so the leader does not wait for it.
+//! A learner may need minutes to install a snapshot. A learner that runs zoo-server reports during this time that it is
+//! still installing ([`INSTALLING`]). The leader then holds back the remaining records until the installation ends. An
+//! Apache learner sends no such report before NEWLEADER, so the leader sends it the records without waiting.
 //!
 //! A learner needs time to acknowledge NEWLEADER, because it first saves its state. An Apache learner also installs its
-//! snapshot at this point. If the learner is a member or a trusted non-member, the leader queues live traffic for it in
-//! memory meanwhile.
+//! snapshot at this point. While the leader waits for the acknowledgment, it queues the learner's live traffic in
+//! memory. It does this only for members and trusted non-members.
 //!
-//! An untrusted non-member must not use up the leader's memory, so the leader *pauses* it instead. A paused learner
-//! receives nothing until it has acknowledged NEWLEADER. The leader then sends, in pieces, the transactions that were
-//! committed during the pause. UPTODATE and live traffic follow. The learner needs no special handling, because heavy
-//! write load produces the same packet order.
+//! An untrusted non-member must not be able to fill the leader's memory with queued traffic. So the leader *pauses*
+//! such a learner, and sends it nothing more until it has acknowledged NEWLEADER. The leader then sends, in pieces, the
+//! transactions that were committed during the pause. UPTODATE and live traffic follow.
+//!
+//! The learner needs no special code for a pause, because heavy write load produces the same packet order.
 //!
 //! When a reconfiguration is activated, the leader closes the links of paused learners ([`Leader::close_paused`]).
 //! These learners would miss the packet that activates the new configuration, and the leader cannot send that packet
@@ -37,15 +38,15 @@ use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket};
 use crate::zab::{History, INSTALLING};
 
-/// Limits the backlog of a learner that has not acknowledged NEWLEADER yet, in bytes. While the leader waits for that
-/// ACK, it queues new proposals for the learner. Each keep-alive ping from the learner extends the deadline for the
-/// ACK, so the backlog could grow forever. The leader therefore stops extending the deadline once the backlog reaches
-/// this limit.
+/// The backlog, in bytes, at which the leader stops giving a learner more time to acknowledge NEWLEADER. While the
+/// leader waits for that ACK, new proposals pile up for the learner. Each keep-alive ping from the learner normally
+/// extends the deadline for the ACK. Without this limit, the backlog could therefore grow forever.
 pub(super) const UNTAKEN_BYTES_MAX: u64 = 64 << 20;
 
 impl Leader {
-    /// Call this in response to [`LeaderAction::TellWhenSent`], once link `id` has sent everything that was queued
-    /// before that action. `history` must end at the same zxid as the tree.
+    /// Continues the catch-up of the learner on link `id`. The leader asks for this call with
+    /// [`LeaderAction::TellWhenSent`]. Make the call once the link has sent everything that was queued before that
+    /// action. `history` must end at the same zxid as the tree.
     pub fn sent(&mut self, now: Instant, id: LinkId, history: &History) {
         self.sync_progress(now, id);
         self.catch_up(id, history);
@@ -87,8 +88,9 @@ impl Leader {
         self.links.values().filter(needs_log).map(|link| link.taken).min()
     }
 
-    /// Sends the learner the next piece of the records that it lacks. After the last piece, sends NEWLEADER, or
-    /// UPTODATE if the learner was paused. Call this only after the connection has sent all earlier pieces.
+    /// Sends the learner the next piece of the records that it lacks. The last piece is normally followed by NEWLEADER.
+    /// A learner that was paused has already received NEWLEADER, so it gets UPTODATE instead. Call this only after the
+    /// connection has sent all earlier pieces.
     pub(super) fn catch_up(&mut self, id: LinkId, history: &History) {
         let Some(link) = self.links.get_mut(&id).filter(|link| link.is_catching_up()) else { return };
         let mut sent = link.sent;
@@ -146,9 +148,9 @@ impl Leader {
     fn send_new_leader(&mut self, id: LinkId) {
         let text = Bytes::from(self.configuration_for_new_leader().to_text());
         self.send(id, QuorumPacket::with_data(PacketType::NEWLEADER, self.start_of_epoch(), text));
-        // Pause the learner if it is an untrusted non-member. A paused learner gets no new proposals until it
-        // acknowledges NEWLEADER. All other learners get new proposals at once. A leader that is not yet established
-        // makes no proposals, so it does not need to pause any learner.
+        // Most learners get new proposals from now on. The exception is an untrusted server that is not a member. The
+        // leader pauses such a learner: it sends no proposals until the learner acknowledges NEWLEADER. No pause is
+        // needed before the leader is established, because there are no proposals yet.
         let is_paused =
             self.phase == LeaderPhase::Established && self.links.get(&id).is_some_and(|link| self.is_limited(link));
         if !is_paused {

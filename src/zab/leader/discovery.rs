@@ -49,8 +49,9 @@ impl Leader {
         }
         self.limit_strangers();
         if is_collecting {
-            // The new epoch must exceed the accepted epoch of every member that has connected. Non-members do not count
-            // here. So a non-member may be unable to join, because it has already accepted a higher epoch.
+            // The new epoch must exceed the accepted epoch of every member that has connected. The leader ignores the
+            // accepted epochs of non-members here. If a non-member has already accepted a higher epoch than the new
+            // one, it cannot join.
             if self.options.is_member(server) {
                 self.epoch = self.epoch.max(Epoch(accepted.0 + 1));
             }
@@ -62,8 +63,8 @@ impl Leader {
         } else if self.phase > LeaderPhase::SavingAccepted
             && accepted > self.epoch
             && self.options.is_member(server)
-            // Ignore the higher epoch of a member whose data comes from another ensemble. That member gets LEADERINFO
-            // in the next branch, and then refuses to join.
+            // If the member's data comes from another ensemble, ignore its higher epoch. The `else if` branch below
+            // then sends LEADERINFO to the member, which refuses to join.
             && !info.history.contradicts(self.options.history)
         {
             Self::check_leap(server, accepted, self.epoch)?;
@@ -108,8 +109,8 @@ impl Leader {
     /// id when the previous leader was an Apache server or an earlier release. Adopting the id spares the member a full
     /// snapshot, which it would need if the leader used a new id.
     ///
-    /// Two kinds of id are never adopted, because they mark a fresh start: from an empty tree, or from a restore. The
-    /// leader's own data may be older than that fresh start, and so belong to a different history.
+    /// The leader never adopts the id of a history that began with an empty tree or with a restore. The leader's own
+    /// data may be older than that beginning, and would then belong to a different history.
     fn take_name(&mut self, told: HistoryId) {
         let can_take = told != HistoryId::UNKNOWN && !told.is_younger_than(HistoryId::UNKNOWN) && !told.is_restored();
         if !self.options.is_named && can_take && self.summary.last.epoch() > Epoch(0) {
@@ -204,10 +205,12 @@ impl Leader {
     ///
     /// A server is *ahead* if its history is longer than the leader's. Its promise normally does not count.
     ///
-    /// The exception is a pending reconfiguration, where the leader needs a quorum of both the committed and the
-    /// proposed configuration. A server that is ahead may count towards the quorum of the proposed configuration. The
-    /// leader then truncates that server's extra records. Such a server never counts towards the quorum of the
-    /// committed configuration. If it is a voter there, it can become leader itself instead.
+    /// There is one exception. During a reconfiguration, the leader needs two quorums: one of the committed
+    /// configuration, and one of the proposed configuration. A server that is ahead may count towards the second
+    /// quorum. The leader then truncates that server's extra records.
+    ///
+    /// Such a server never counts towards the first quorum. If it is a voter in the committed configuration, it can
+    /// become the leader itself instead.
     fn is_accepted(&self) -> bool {
         let electing: Vec<_> = self.electing.iter().copied().collect();
         let may_overrule = self.options.is_counted
@@ -216,16 +219,16 @@ impl Leader {
         self.has_quorum(&self.electing) || may_overrule && self.has_quorum(self.electing.union(&self.ahead))
     }
 
-    /// Whether this leader knows of a proposed reconfiguration that is missing from its log. Only a proposal from the
-    /// leader's current epoch counts.
+    /// Whether this leader knows of a proposed reconfiguration that is missing from its log. The proposal counts only
+    /// if it was made in the epoch of this leader's history (currentEpoch).
     ///
-    /// In that case, the servers that the reconfiguration adds may be ahead of this leader. The leader may truncate
-    /// their histories only if the servers that are not ahead form a quorum of the committed configuration. The caller
-    /// must check this condition.
+    /// If the leader lacks such a proposal, the servers that the reconfiguration adds may be ahead of the leader.
+    /// Before the leader truncates their histories, the caller must check one more condition. The servers that are not
+    /// ahead must form a quorum of the committed configuration.
     ///
-    /// Truncation is then safe, because the reconfiguration never took effect. No server in that quorum has
-    /// acknowledged the reconfiguration, and none has accepted the history of a later leader. So the added servers
-    /// cannot have committed anything on their own.
+    /// With such a quorum, truncation is safe. No server in the quorum has acknowledged the reconfiguration, and none
+    /// has accepted the history of a later leader. So the reconfiguration never took effect, and the servers that it
+    /// adds cannot have committed anything on their own.
     fn lacks_proposal(&self) -> bool {
         let proposal = Zxid(self.options.newest().version);
         proposal.0 > self.options.membership.version
@@ -251,9 +254,9 @@ impl Leader {
 
     /// Handles the learner's first packet after NEWLEADER, which is normally the ACK of NEWLEADER.
     ///
-    /// The ACK of a proposal may arrive first, which is not an error (ZOOKEEPER-4685). An Apache 3.8 learner is already
-    /// logging proposals while it handles NEWLEADER. The leader remembers such an early ACK and keeps waiting. The
-    /// early ACK counts towards a commit only after the ACK of NEWLEADER has arrived.
+    /// The ACK of a proposal may arrive first, and that is not an error (ZOOKEEPER-4685). It happens because an Apache
+    /// 3.8 learner already logs proposals while it is still handling NEWLEADER. The leader remembers the early ACK, and
+    /// keeps waiting for the ACK of NEWLEADER. Until then, the early ACK does not count toward a commit.
     pub(super) fn first_ack(
         &mut self,
         now: Instant,
@@ -332,8 +335,8 @@ impl Leader {
     }
 
     /// Tells the leader that a voter is looking for another leader (`reportLookingSid`, ZOOKEEPER-3109). This matters
-    /// only if the leader has already waited longer than `leader.maxTimeToWaitForEpoch` to choose its epoch. The leader
-    /// then steps down at once, instead of waiting for initLimit.
+    /// only while the leader still waits for a quorum so that it can choose its epoch. If that wait has already
+    /// exceeded `leader.maxTimeToWaitForEpoch`, the leader steps down at once. It does not wait for initLimit.
     pub fn voter_looking(&mut self, now: Instant, voter: ServerId) {
         let Some(wait) = self.options.max_time_to_wait_for_epoch_ms else { return };
         if self.phase == LeaderPhase::CollectingEpochs

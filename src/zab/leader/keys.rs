@@ -1,6 +1,6 @@
-//! Tracks whether all servers of an ensemble can check session passwords that are derived from a key. That key is
-//! called the session password key (see `session::password`). Apache's servers and earlier releases of this server do
-//! not support it. A client with such a password therefore cannot resume its session on those servers.
+//! Tracks whether all servers of an ensemble support the session password key (see `session::password`). This server
+//! can derive session passwords from that key. Apache's servers and earlier releases of this server cannot check such a
+//! password. A client that has one therefore cannot resume its session on those servers.
 
 use std::time::Duration;
 
@@ -12,9 +12,12 @@ use crate::wire::quorum::{LearnerInfo, PacketType, QuorumPacket};
 use crate::wire::session_key::KeyUse;
 use crate::zab::Strangers;
 
-/// How long a server must wait to join if it does not support the session password key. The delay starts when the
-/// leader stops using the key. During the delay, clients reconnect and get new passwords that the joining server can
-/// check. The Java client waits up to a second before it reconnects, so the delay must be longer than that.
+/// The time that clients get to replace their session passwords before a server without key support may join. Such a
+/// server cannot check passwords that are derived from the session password key.
+///
+/// So the leader first stops using the key, and then makes that server wait for this time. Meanwhile, clients reconnect
+/// and get passwords that need no key. The Java client waits up to a second before it reconnects, so this time must be
+/// longer than a second.
 const RECONNECT: Duration = Duration::from_secs(2);
 
 /// The state from which the leader decides whether the ensemble can use a session password key.
@@ -52,11 +55,11 @@ impl Leader {
         std::mem::replace(&mut self.keys.has_news, false)
     }
 
-    /// Decides whether to activate or withdraw the key from which session passwords are derived. `own` tells whether
-    /// this server supports such keys.
+    /// Decides whether to activate or withdraw (stop using) the session password key. `own` tells whether this server
+    /// supports such a key.
     ///
-    /// When a server without key support disconnects, it may only be restarting. So the leader activates a key only
-    /// after that server has been gone for `initLimit`.
+    /// After a server without key support disconnects, the leader waits for `initLimit` before it activates a key. That
+    /// server may only be restarting, and its return would force the leader to withdraw the key again.
     pub fn plan_key(&mut self, now: Instant, own: KeyUse, is_in_use: bool) -> Option<KeyPlan> {
         // Ignore untrusted non-members: clients do not depend on them, and anybody can connect as one.
         let counts = |link: &&Link| link.held.is_some() || link.stage > Handshake::Greeting && !self.is_limited(link);
@@ -71,8 +74,8 @@ impl Leader {
             return is_any(KeyUse::Unused).then_some(KeyPlan::Use);
         }
         if is_any(KeyUse::InUse) {
-            // A learner uses a session key that this leader lacks. This happens if the leader got its data from a
-            // server that does not support session keys.
+            // A learner still uses a session password key that this leader lacks, so tell all members to stop using it.
+            // The leader can lack the key if it got its data from a server without key support.
             return Some(KeyPlan::Withdraw);
         }
         let may_come_back = self.keys.unable_seen.is_some_and(|seen| now.since(seen) < self.options.init_timeout());
@@ -82,18 +85,19 @@ impl Leader {
         (!may_come_back && members.all(|id| is_here(*id))).then_some(KeyPlan::Use)
     }
 
-    /// Call this when the leader has proposed `plan` for the session password key. It updates the `KeyUse` of every
-    /// learner that supports the key. It does not wait for the commit, because all these learners will receive the
-    /// proposal.
+    /// Records in each learner's `KeyUse` whether that learner now uses the session password key. Learners that do not
+    /// support the key are skipped. Call this as soon as the leader has proposed `plan`. There is no need to wait for
+    /// the commit, because the learners will all receive the proposal.
     pub fn key_proposed(&mut self, plan: KeyPlan) {
         for link in self.links.values_mut().filter(|link| link.key != KeyUse::Unable) {
             link.key = if plan == KeyPlan::Use { KeyUse::InUse } else { KeyUse::Unused };
         }
     }
 
-    /// Whether a connecting server must wait before it joins. A server that does not support the session password key
-    /// cannot verify the passwords derived from that key. It therefore waits until the clients have had time to get new
-    /// passwords. Meanwhile, the leader stores the server's first packet and does not process it.
+    /// Whether a connecting server must wait to join, because it does not support the session password key. Such a
+    /// server cannot verify the passwords that were derived from the key. So the leader first stops using the key, and
+    /// gives the clients time to get new passwords. Meanwhile, the leader stores the server's first packet and does not
+    /// process it.
     pub(super) fn keeps_waiting(&mut self, now: Instant, id: LinkId, server: ServerId, packet: &QuorumPacket) -> bool {
         let key = KeyUse::read(packet);
         let counts = self.options.is_member(server) || self.options.strangers == Strangers::Accepted;
@@ -119,8 +123,8 @@ impl Leader {
         let ticks = |count| Duration::from_millis(self.options.tick_ms) * count;
         match (self.phase, self.keys.is_in_use) {
             (LeaderPhase::Established, true) => None,
-            // The leader is still waiting for a quorum, and may need the joining server to complete it. So that server
-            // waits only one tick.
+            // The leader has no quorum yet, and may need the joining server to form one. So delay that server by only
+            // one tick.
             (LeaderPhase::CollectingEpochs, true) => Some(self.started + ticks(1)),
             (_, true) => Some(self.started + ticks(3)),
             (_, false) => Some(
@@ -154,16 +158,17 @@ impl Leader {
         }
     }
 
-    /// Returns the earliest time at which [`Self::admit_waiting`] can admit a server that does not support the session
-    /// password key. Returns `None` if no such server is waiting, or if the leader must withdraw the key first.
+    /// The time at which [`Self::admit_waiting`] can admit the waiting servers. These servers wait because they do not
+    /// support the session password key. Returns `None` if no server is waiting, or if the leader must first stop using
+    /// the key.
     pub(super) fn admits_waiting_at(&self) -> Option<Instant> {
         self.admits_unable_at().filter(|_| self.links.values().any(|link| link.held.is_some()))
     }
 }
 
 impl Link {
-    /// Whether the server on this link has sent its id. The result is also true if the leader is still holding back the
-    /// packet that contains the id.
+    /// Whether the leader has received the id of the server on this link. The id arrives in the server's first packet.
+    /// That packet counts as received even while it waits in `held` to be processed.
     fn has_said_who(&self) -> bool {
         self.stage > Handshake::Greeting || self.held.is_some()
     }

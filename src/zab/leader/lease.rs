@@ -3,13 +3,14 @@
 //! The lease limits how stale those reads can be. For example, a new leader may take over and end a client's session
 //! without the old leader's knowledge. The old leader then stops answering that client within two ticks.
 //!
-//! An answer to a ping proves that the follower still followed this leader when the ping was sent. So the lease starts
-//! at the send time of the newest ping round that a quorum has answered. It does not start when the answers are read,
-//! because they may have waited in the socket while this process was suspended.
+//! The lease counts from the time when the leader sent the newest round of pings that a quorum has answered. An answer
+//! proves only that the follower still followed this leader at that time. Counting from when the leader reads the
+//! answers would be unsafe. They may have waited in the socket while the leader's process was suspended.
 //!
-//! Only answers to pings renew the lease, because other packets may have waited in a backlog for an unknown time. On a
-//! saturated link, the pings can be delayed so much that the lease expires. This corrects itself: all members then stop
-//! taking requests, so the backlog drains.
+//! Only answers to pings renew the lease, because other packets may have waited in a backlog for an unknown time.
+//!
+//! On a saturated link, the pings can be delayed so much that the lease expires. The ensemble recovers from this by
+//! itself. Without a lease, all members stop taking requests, so the backlog drains and the pings get through again.
 
 use std::collections::VecDeque;
 
@@ -57,10 +58,11 @@ impl Leader {
 
     /// Answers the learners' requests to renew their leases. An answer tells the learner that it is still up to date.
     ///
-    /// A learner's lease must not last much longer than the leader's own, because a new leader may already have taken
-    /// over. So the leader answers a request only after a quorum has answered a recent round of pings. A round is
-    /// recent enough if it began no earlier than a quarter tick before the request arrived. If no such round has begun,
-    /// the leader starts one.
+    /// The leader answers a request only after a quorum has confirmed its leadership with a recent round of pings.
+    /// Otherwise the learner's lease could last much longer than the leader's own, while a new leader takes over.
+    ///
+    /// A round is recent if it began after the request arrived, or at most a quarter tick before. If there is no such
+    /// round yet, the leader starts one.
     pub(super) fn answer_questions(&mut self) {
         if self.links.values().all(|link| link.questions.is_empty()) {
             return;

@@ -18,8 +18,8 @@ const PINGS_MAX: usize = 1024;
 pub(super) enum Handshake {
     /// Waiting for the first packet, FOLLOWERINFO or OBSERVERINFO.
     Greeting,
-    /// The learner has sent its id and waits for LEADERINFO. Either the leader has not yet chosen and saved its epoch,
-    /// or the learner has already accepted a later epoch and cannot join.
+    /// The learner has sent its id and waits for LEADERINFO, which the leader sends once it has chosen and saved its
+    /// epoch. A learner that has already accepted a later epoch cannot join, and stays in this state.
     AwaitEpoch,
     /// The leader has sent LEADERINFO and waits for this learner's ACKEPOCH.
     AwaitAckEpoch,
@@ -64,8 +64,8 @@ pub(super) struct Link {
     /// During catch-up: the last committed record that is known to have left the send queue. The leader keeps all later
     /// records in its log, because it may still have to send them to this learner.
     pub(super) taken: Zxid,
-    /// Whether the leader has paused this learner's catch-up although the send queue is empty. The leader waits either
-    /// for the learner to install a snapshot, or for the next records to become durable in the leader's own log.
+    /// Whether this learner's catch-up is waiting for something other than the send queue. It waits either for the
+    /// learner to install a snapshot, or for the leader's own log to make the next records durable.
     pub(super) is_waiting: bool,
     /// Whether the learner reports that it is still receiving or installing a snapshot.
     pub(super) is_installing: bool,
@@ -83,8 +83,9 @@ pub(super) struct Link {
     /// Sessions that have moved from this learner to another server. The next ping lists them, so that the learner
     /// closes their connections.
     pub(super) moved: Vec<SessionId>,
-    /// How much of the leader's `proposed_bytes` the learner is assumed to have received. It advances when the learner
-    /// answers a ping. The difference `proposed_bytes - taken_bytes` estimates the link's backlog.
+    /// An estimate of how many bytes of proposals the learner has received. The value advances when the learner answers
+    /// a ping. The leader counts all bytes that it has proposed in `proposed_bytes`, so `proposed_bytes - taken_bytes`
+    /// estimates this link's backlog.
     pub(super) taken_bytes: u64,
     /// The last ping round that the learner answered.
     pub(super) confirmed_round: u64,
@@ -143,9 +144,11 @@ impl Link {
 
     /// Records a lease request from the learner, or drops it if too many are unanswered.
     ///
-    /// Dropping a request is safe, because it can only shorten the learner's lease. The learner matches each answer
-    /// with its oldest unanswered request. It measures the lease from the time at which it sent that request. After a
-    /// drop, it matches each answer with an older request than the leader meant, so the lease ends earlier.
+    /// Dropping a request is safe, because it can only shorten the learner's lease. The learner assumes that each
+    /// answer belongs to its oldest unanswered request. Its lease starts at the time when it sent that request.
+    ///
+    /// Suppose that the leader drops request 1 and answers request 2. The learner takes this as the answer to request
+    /// 1, so its lease starts and ends earlier.
     pub(super) fn asked(&mut self, now: Instant) {
         if self.questions.len() < QUESTIONS_MAX {
             self.questions.push_back(now);
@@ -162,15 +165,16 @@ impl Link {
         matches!(self.stage, Handshake::CatchingUp | Handshake::Resuming)
     }
 
-    /// Whether the learner receives live PROPOSAL, COMMIT and INFORM packets. Normally it does as soon as the leader
-    /// has sent NEWLEADER. A learner in the stage `Paused` must first acknowledge NEWLEADER, and then catch up on the
-    /// records that it missed.
+    /// Whether the leader sends new PROPOSAL, COMMIT and INFORM packets to this learner as they occur. Normally the
+    /// leader starts to do so as soon as it has sent NEWLEADER. An established leader makes an exception for an
+    /// untrusted non-member (see the stage `Paused`). That learner must first acknowledge NEWLEADER, and then catch up
+    /// on the records that it missed.
     pub(super) fn is_forwarding(&self) -> bool {
         self.stage >= Handshake::AwaitNewLeaderAck
     }
 
-    /// Whether this learner's handshake cannot continue until other servers make progress. If so, the deadline of the
-    /// leader's phase applies instead of the link's deadline.
+    /// Whether this learner's handshake must wait for other servers. Such a learner is not at fault for the delay, so
+    /// the leader ignores this link's deadline. Only the leader's own deadline for its current phase applies.
     pub(super) fn waits_for_others(&self) -> bool {
         matches!(self.stage, Handshake::AwaitEpoch | Handshake::AwaitEpochQuorum | Handshake::AwaitStart)
     }
@@ -181,9 +185,9 @@ impl Link {
     }
 }
 
-/// Detects that a learner's ACK is overdue (Apache's `SyncLimitCheck`). It keeps the send times of only two
-/// unacknowledged proposals: the one that is being timed, and the newest. When the timed proposal is acknowledged, the
-/// newest takes its place.
+/// Detects that a learner's ACK is overdue (Apache's `SyncLimitCheck`). The check times only one unacknowledged
+/// proposal at a time, `oldest`. It also remembers when the latest proposal, `newest`, was sent. Once `oldest` is
+/// acknowledged, the check times `newest` instead, and skips the proposals in between.
 #[derive(Debug)]
 pub(super) struct Lag {
     oldest: Option<(Zxid, Instant)>,

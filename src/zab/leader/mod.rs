@@ -10,18 +10,21 @@
 //!
 //! This leader differs from Apache's in three ways, which the next three paragraphs describe.
 //!
-//! First, this leader steps down if a member cannot join because it has accepted a later epoch. That happens when
-//! another leader proposed the later epoch and then failed. The next leader can choose an epoch above the member's
-//! ([`Leader::promised_beyond`]), so that the member can join. Stepping down and choosing a later epoch are always
-//! safe. This leader steps down only after it has led for initLimit. So a member that keeps reporting higher epochs
-//! causes at most one election per initLimit. A non-member cannot cause an election.
+//! First, this leader steps down to let in a member that has accepted a later epoch than the leader's. This happens
+//! when another leader proposed that later epoch and then failed. The member cannot join this leader, but the next
+//! leader can choose a high enough epoch ([`Leader::promised_beyond`]). Stepping down and choosing a higher epoch are
+//! always safe.
 //!
-//! Second, this leader can establish its epoch with the help of a member whose history is longer than the leader's.
-//! This is necessary when a proposed configuration adds that member, and the new quorum needs it (seed 1250 of the
-//! simulator). The member cannot become leader itself, because the voters do not know it yet. Before the leader
-//! truncates the member's extra records, it checks that they were never committed. The check passes if every possible
-//! quorum contains a server whose history is no longer than the leader's. Such a server lacks the extra records, so no
-//! quorum can have acknowledged them.
+//! The leader steps down for this reason only after it has led for initLimit. A member that keeps reporting higher
+//! epochs therefore causes at most one election per initLimit. A non-member cannot cause an election.
+//!
+//! Second, a member with a longer history than the leader's can count towards the quorum that establishes the epoch.
+//! This is necessary if a proposed configuration adds that member and has no quorum without it (seed 1250 of the
+//! simulator). The member cannot become leader instead, because the voters do not know it yet.
+//!
+//! The leader then truncates the member's extra records, so it must first prove that they were never committed. For
+//! this proof, it looks at the servers whose history is no longer than its own. These servers lack the extra records.
+//! If every possible quorum includes one of them, no quorum can have acknowledged those records.
 //!
 //! Third, a read after a sync is linearizable. When a SYNC arrives, the leader waits until a quorum has responded to a
 //! new ping, and only then answers. A leader that has been replaced gets no such quorum. It therefore answers no SYNC,
@@ -96,8 +99,9 @@ pub enum LeaderAction {
         /// The packet to send.
         packet: QuorumPacket,
     },
-    /// Send the committed tree and sessions exactly as of `zxid` (the current [`History::last_processed`]), in order
-    /// with everything else on this link. The format is Apache's snapshot body followed by the signature.
+    /// Send a snapshot of the committed tree and sessions, exactly as of `zxid` (the current
+    /// [`History::last_processed`]). The snapshot must keep its place in the order of the messages on this link. The
+    /// format is Apache's snapshot body followed by the signature.
     SendSnapshot {
         /// The learner's connection.
         link: LinkId,
@@ -176,8 +180,8 @@ pub enum LeaderAction {
         session: SessionId,
         /// The requested timeout.
         timeout_ms: i32,
-        /// The client's password, which is present only if the learner cannot check the password itself. If the
-        /// password is wrong, the request must not affect the session.
+        /// The client's password, for the leader to check. It is `None` if the learner has checked the password itself.
+        /// A request with a wrong password must not affect the session.
         password: Option<Password>,
     },
     /// A learner reports client activity in these sessions.
@@ -275,8 +279,9 @@ pub struct Leader {
     syncs: VecDeque<PendingSync>,
     /// The zxid of the uncommitted reconfiguration, if any. The configuration that it proposes is `options.last_seen`.
     reconfiguration: Option<Zxid>,
-    /// The deadline for stepping down, set when a reconfiguration designates another leader. Once this tick has passed,
-    /// the leader steps down even if learners are still connected.
+    /// The deadline for handing over to another leader, set when a reconfiguration designates one. This leader normally
+    /// steps down when all its learners have disconnected. Once this tick has passed, it steps down without waiting for
+    /// them.
     retires_at_tick: Option<u64>,
     /// A reconfiguration that the leader has activated in this term. The field is cleared once the leader knows that a
     /// quorum has saved the new configuration.
@@ -295,8 +300,8 @@ pub struct Leader {
     next_half_tick: Option<Instant>,
     half: bool,
     established: Option<Instant>,
-    /// The highest epoch that a member has promised to another leader. Only epochs that are higher than this leader's
-    /// own epoch are recorded.
+    /// The highest epoch that a member has accepted from another leader. `None` until a member reports an epoch above
+    /// this leader's own.
     promised_beyond: Option<Epoch>,
     keys: Keys,
     actions: VecDeque<LeaderAction>,
@@ -543,9 +548,9 @@ impl Leader {
         }
     }
 
-    /// Steps down if a member cannot join because it has accepted a higher epoch from another leader. The next leader
-    /// can then choose an epoch above the member's, so that the member can join. Does nothing until the current term
-    /// has lasted `initLimit`.
+    /// Steps down to let in a member that cannot follow this leader. Such a member has already accepted a higher epoch
+    /// from another leader. After the election, the next leader can choose an even higher epoch, which the member can
+    /// accept. This function does nothing until the current term has lasted `initLimit`.
     pub(super) fn make_room_for_promises(&mut self, now: Instant) {
         if self.established.is_none_or(|since| now.since(since) < self.options.init_timeout()) {
             return;
@@ -559,8 +564,8 @@ impl Leader {
         }
     }
 
-    /// The highest epoch that a member has accepted from another leader. Returns `None` unless that epoch is higher
-    /// than this leader's epoch. The next time this server leads, it must choose an epoch above the returned one.
+    /// Returns the highest epoch that a member has accepted from another leader, if it exceeds this leader's own epoch.
+    /// The next time this server leads, it must choose an epoch above the returned one.
     pub const fn promised_beyond(&self) -> Option<Epoch> {
         self.promised_beyond
     }
@@ -589,10 +594,10 @@ impl Leader {
                 return self.retire_if_overdue();
             }
             let mut alive = vec![self.options.my_id];
-            // A learner that is connected as an observer normally does not count toward the quorum, because it
-            // acknowledges no proposals. This holds even if a proposed configuration makes it a voter. The term's first
-            // `syncLimit` ticks are an exception. During those ticks the new voter does count, so that it has time to
-            // reconnect as a follower.
+            // An observer acknowledges no proposals, so it normally does not count toward the quorum. The first
+            // `syncLimit` ticks of the term are an exception. A proposed configuration may have made an observer a
+            // voter, and that server needs time to reconnect as a follower. After those ticks, it counts only if it has
+            // reconnected.
             let is_starting = self.tick <= u64::from(self.options.sync_limit);
             let alive_links = self
                 .links
@@ -629,10 +634,10 @@ impl Leader {
 
     /// Whether the live followers could elect another leader without this server.
     ///
-    /// Followers that are still waiting to join count too. Such a follower does not support the key from which session
-    /// passwords are derived. To admit it, the leader must first log a transaction that stops the use of the key. A
-    /// leader with a full disk cannot log that transaction, so the follower would wait forever (seed 246025 of the
-    /// simulator).
+    /// The live followers include those that must wait to join because they do not support the session password key.
+    /// Before it admits such a follower, the leader must log a transaction that stops the use of the key. A leader with
+    /// a full disk cannot log that transaction. If the follower did not count, that leader might never step down, and
+    /// the follower would wait forever. Seed 246025 of the simulator found this case.
     pub fn is_dispensable(&self) -> bool {
         let others = self
             .links
@@ -650,7 +655,8 @@ impl Leader {
         self.phase
     }
 
-    /// The id of the leader's history. It no longer changes once the leader has started to save its epoch.
+    /// The id of the leader's history. At the start of its term, the leader may still adopt an id from a learner. The
+    /// id is final once the leader starts to save its epoch.
     pub const fn history(&self) -> HistoryId {
         self.options.history
     }

@@ -12,9 +12,9 @@ use crate::quorum::{HostPort, Membership};
 
 /// Tracks a newly activated configuration until a quorum has saved it.
 ///
-/// A member starts saving the configuration as soon as it learns of the activation. Until it has finished, the member
-/// neither answers the next ping nor disconnects to follow another leader. So a ping response or a disconnect tells the
-/// leader that the member has saved the configuration.
+/// The leader treats a ping response or a disconnect as proof that a member has saved the configuration. This works
+/// because a member starts saving as soon as it learns of the activation. Until it has finished saving, the member
+/// neither answers the next ping nor disconnects to follow another leader.
 #[derive(Debug)]
 pub(super) struct Unsaved {
     /// The first ping round after the activation.
@@ -55,8 +55,9 @@ impl Leader {
         followers.map(|link| link.server).chain([self.options.my_id])
     }
 
-    /// If the configuration has no version yet, sets its version to the first zxid of this epoch. The configuration
-    /// then takes precedence over the initial configurations that joining servers bring with them (ZOOKEEPER-1783).
+    /// If the configuration has no version yet, sets its version to the first zxid of this epoch. A joining server may
+    /// have its own initial configuration, which has no version either. The new version makes the leader's
+    /// configuration count as the newer one (ZOOKEEPER-1783).
     pub(super) fn name_first_configuration(&mut self) {
         if self.options.reconfig_enabled && self.options.newest().version == 0 {
             let mut established = Membership::clone(&self.options.membership);
@@ -67,9 +68,9 @@ impl Leader {
 
     /// Returns the configuration to send with NEWLEADER. The learner activates it at UPTODATE.
     ///
-    /// Until the term is established, the leader sends the newest configuration, because establishing the term
-    /// activates it. Afterwards, the leader sends the active configuration. Any newer one is then only a proposal of
-    /// this term, and may never commit.
+    /// Before the term is established, the leader sends the newest configuration, because establishing the term
+    /// activates it. Afterwards, the leader sends the active configuration. A newer configuration may exist then, but
+    /// it is only a proposal and may never commit.
     pub(super) fn configuration_for_new_leader(&self) -> &Membership {
         if self.phase == LeaderPhase::Established { &self.options.membership } else { self.options.newest() }
     }
@@ -108,9 +109,9 @@ impl Leader {
     /// leader answers as soon as a quorum has responded to a round of pings. While it is saving, it instead waits until
     /// a quorum has logged a later proposal.
     ///
-    /// A learner may send a `sync` to ask whether a quorum has saved a new configuration. A round of pings cannot prove
-    /// that while the leader is still saving. The round always counts the leader toward the quorum, even if the leader
-    /// has not saved the configuration yet.
+    /// The reason is that a learner may send a `sync` to ask whether a quorum has saved a new configuration. A round of
+    /// pings always counts the leader toward the quorum. While the leader is still saving, the round would therefore
+    /// count a server that has not saved the configuration.
     pub const fn set_saving(&mut self, is_saving: bool) {
         self.acks_changed |= self.is_saving && !is_saving;
         self.is_saving = is_saving;
@@ -125,11 +126,12 @@ impl Leader {
         }
     }
 
-    /// During a handover to a new leader, counts a learner that disconnects as having saved the new configuration. This
-    /// is normally true, because a learner saves the configuration before it leaves for the new leader.
+    /// Handles a learner that disconnects while this leader is handing over to a new leader. This leader assumes that
+    /// the learner has saved the new configuration. That is normally true, because a learner saves the configuration
+    /// before it leaves for the new leader.
     ///
-    /// However, the learner may have crashed before it could save. In the worst case, the new members then cannot start
-    /// without a server of the previous configuration.
+    /// The assumption is wrong if the learner crashed before it saved the configuration. In the worst case, the members
+    /// of the new configuration can then start only if a member of the previous one is running too.
     pub(super) fn learner_left(&mut self, id: LinkId) {
         let Some(link) = self.links.get(&id).filter(|link| link.has_joined()) else { return };
         let Some(unsaved) = self.unsaved.as_mut().filter(|_| self.retires_at_tick.is_some()) else { return };
@@ -143,8 +145,9 @@ impl Leader {
     /// Chooses the leader for the newest configuration. This server stays leader if it is still a voter at the same
     /// address.
     ///
-    /// Otherwise, it picks the voter that has acknowledged the highest zxid. That zxid must be at least `through`. If
-    /// no voter qualifies, this server stays leader and must move to its new address.
+    /// Otherwise, this server picks a successor among the other voters that have acknowledged at least the zxid
+    /// `through`. The voter with the highest acknowledged zxid wins. If no voter qualifies, this server stays leader
+    /// and must move to its new address.
     pub(super) fn designated_leader(&self, through: Zxid) -> ServerId {
         let (present, newest) = (&self.options.membership, self.options.newest());
         let my_id = self.options.my_id;

@@ -49,8 +49,9 @@ impl Leader {
         self.links.contains_key(&link)
     }
 
-    /// Returns the link of `server`, and whether that server is already following (true) or still joining (false). A
-    /// following server that has been silent for more than one tick counts as absent, so the result is `None`.
+    /// Returns the link of `server`, and a flag that is true if the server is following and false if it is still
+    /// joining. Returns `None` if the server is absent. A server that is following also counts as absent after more
+    /// than one tick of silence.
     pub fn present(&self, now: Instant, server: ServerId) -> Option<(LinkId, bool)> {
         let tick = 2 * self.half_tick;
         let (id, link) =

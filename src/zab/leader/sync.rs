@@ -4,12 +4,12 @@
 //! The leader keeps its history, the recently committed records, in an in-memory ring. A DIFF is possible only if the
 //! ring holds every record that the learner lacks.
 //!
-//! That is the case if the learner's last zxid is the leader's last zxid, or the zxid of a record in the ring. The zxid
-//! just before the ring's first record also qualifies. So does the start of an epoch (counter 0) within the ring,
-//! although no record has that zxid.
+//! The ring holds all those records if the learner's last zxid is the leader's last zxid, or belongs to a record in the
+//! ring. The learner's last zxid may also be the one just before the ring's first record. Finally, it may be the start
+//! of an epoch (counter 0) within the ring, although no record has that zxid.
 //!
-//! If the learner's log ends with records that the leader does not have, the leader sends TRUNC. Every other case needs
-//! a snapshot (ZOOKEEPER-4352, ZOOKEEPER-3526).
+//! If the learner's log ends with records that the leader does not have, the leader sends TRUNC. When neither DIFF nor
+//! TRUNC can bring the learner up to date, the leader sends a snapshot (ZOOKEEPER-4352, ZOOKEEPER-3526).
 
 use bytes::Bytes;
 
@@ -186,8 +186,8 @@ mod tests {
         assert_eq!(plan(&ring, zxid(6, 0), false), diff(zxid(6, 0), zxid(6, 0)));
         assert_eq!(plan(&ring, max, false), diff(max, max));
         assert_eq!(plan(&ring, zxid(4, 2), false), trunc(max));
-        // A learner at (5,0) gets a snapshot, but only because Apache would send one. A DIFF would be safe too. The
-        // leader has no record between its last one, (4,1), and the start of its epoch, (6,0).
+        // A learner at (5,0) gets a snapshot, because that is what Apache sends. A DIFF would be safe too, since the
+        // learner lacks no record. The leader's last record is (4,1), and its epoch starts at (6,0).
         assert_eq!(plan(&ring, zxid(5, 0), false), SyncPlan::Snap);
     }
 

@@ -216,12 +216,14 @@ fn a_follower_that_is_ahead_of_the_leader_is_refused() {
     assert_eq!(leader.phase(), LeaderPhase::CollectingAcks);
 }
 
-/// Regression test for simulator seed 1250. The leader needs server 4 for a quorum, so it must truncate server 4's
-/// longer log.
+/// In this test, the leader needs server 4 for a quorum, so it must truncate that server's longer log. This is a
+/// regression test for simulator seed 1250.
 ///
-/// An uncommitted reconfiguration adds server 4, and server 4 has logged it. Only three of the four servers are up, so
-/// no quorum of the new configuration exists without server 4. Despite its longer log, server 4 cannot lead, because
-/// the others do not know that it is eligible.
+/// A reconfiguration adds server 4. It is not committed yet, but server 4 has logged it. Only three of the four servers
+/// are up, so a quorum of the new configuration must include server 4.
+///
+/// Server 4 has the longest log, but it cannot become the leader. The other servers do not count it as a voter in
+/// elections yet.
 #[test]
 fn a_leader_truncates_records_that_no_quorum_can_have_acknowledged() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=400000007";
@@ -248,13 +250,13 @@ fn a_leader_truncates_records_that_no_quorum_can_have_acknowledged() {
     }
 }
 
-/// A leader must not truncate records that the members of a proposed configuration may have committed without it (seed
-/// 6450 of the simulator). Here, servers 4 to 6 are a quorum of the proposed configuration, and their logs are longer
-/// than the leader's.
+/// The members of a proposed configuration may have committed records without this leader. The leader must not truncate
+/// such records (seed 6450 of the simulator). In this test, servers 4 to 6 form a quorum of the proposed configuration.
+/// Their logs are longer than the leader's.
 ///
-/// Their extra records can be committed in only two cases. Either a quorum of the old configuration has acknowledged
-/// the reconfiguration, or such a quorum has acknowledged a later leader. The leader may truncate these records only
-/// after it has ruled out both cases.
+/// The leader may truncate the extra records of these servers only if the records cannot have been committed. A commit
+/// was possible in two cases, and the leader must rule out both. In the first, a quorum of the old configuration
+/// acknowledged the reconfiguration. In the second, a quorum of the old configuration acknowledged a later leader.
 #[test]
 fn a_leader_overrules_new_members_only_if_the_old_quorum_lacks_the_proposal() {
     let text = "server.1=a:1:2\nserver.4=d:1:2\nserver.5=e:1:2\nserver.6=f:1:2\nversion=";
@@ -279,9 +281,9 @@ fn a_leader_overrules_new_members_only_if_the_old_quorum_lacks_the_proposal() {
 
 /// Two of four voters are not enough to truncate a third voter's log, so the leader must keep waiting.
 ///
-/// Server 3 has records that server 1 (the leader) and server 2 lack. These records seem uncommitted, because every
-/// quorum of the four voters includes server 1 or 2. But servers 1 and 2 are not a quorum, so both may have missed a
-/// reconfiguration. A quorum of that newer configuration could have committed the records without them.
+/// Server 3 has records that server 1 (the leader) and server 2 lack. These records may be committed, although every
+/// quorum of these four voters includes server 1 or 2. Servers 1 and 2 alone are not a quorum, so both may have missed
+/// a reconfiguration. A quorum of the newer configuration could have committed the records without these two servers.
 #[test]
 fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=400000007";
@@ -300,8 +302,8 @@ fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
 }
 
 /// A leader can lack the history id that the other members have, because Apache servers do not pass the id on. For
-/// example, the other members receive the id, and an Apache server then leads for a while. A member that joins during
-/// that time never learns the id, but may become the next leader.
+/// example, a member joins while an Apache server leads, so it never learns the id. That member may later become the
+/// leader.
 #[test]
 fn a_leader_without_a_history_id_adopts_that_of_a_member() {
     for (is_named, last, taken) in [(false, zxid(4, 7), 8), (true, zxid(4, 7), 9), (false, zxid(0, 7), 9)] {
@@ -599,9 +601,9 @@ fn snapshot_progress_of_a_voter_extends_the_quorums_sync_deadline() {
     }
 }
 
-/// One member has accepted a later epoch from another leader, which then failed. That member cannot join the leader
-/// under test. So the leader steps down after initLimit, and the next leader chooses a higher epoch. Seed 17375 of the
-/// simulator found this case.
+/// A leader must step down if a member has already accepted a higher epoch, because that member cannot join it. Here,
+/// the member accepted the epoch from another leader, which then failed. The current leader steps down after initLimit,
+/// so that the next leader can choose a still higher epoch. Seed 17375 of the simulator found this case.
 #[test]
 fn a_leader_steps_down_for_a_member_that_has_promised_a_later_epoch() {
     let init = Duration::from_secs(20);
@@ -994,8 +996,9 @@ fn a_steady_stream_of_old_packets_does_not_renew_the_lease() {
     }
 }
 
-/// The leader answers a learner's lease request at once if its own lease is recent. Otherwise it first renews its own
-/// lease with a ping. Any further delay would block the learner's clients, which wait for the answer.
+/// When a learner asks for a lease, the leader answers at once if it has recently renewed its own lease. Otherwise the
+/// leader first renews its own lease with a ping. It must not wait for anything else, such as a commit, because the
+/// learner's clients are blocked meanwhile.
 #[test]
 fn a_learners_lease_request_waits_only_for_the_leaders_lease() {
     let question = || {
@@ -1087,9 +1090,9 @@ fn the_session_key_is_used_once_every_member_has_connected_and_supports_it() {
     assert_eq!(leader.plan_key(later, KeyUse::Unable, true), Some(KeyPlan::Withdraw), "the leader has keys off");
 }
 
-/// An untrusted stranger must not be able to make the leader withdraw (stop using) the key for session passwords.
-/// Withdrawing the key closes the client connections. So without this rule, any peer that reaches the quorum port could
-/// disconnect all clients with one packet.
+/// An untrusted non-member must not be able to make the leader withdraw (stop using) the session password key. Normally
+/// the leader withdraws the key when a joining server does not support it. But withdrawing the key closes the client
+/// connections. Without this rule, any peer that reaches the quorum port could disconnect all clients with one packet.
 #[test]
 fn only_trusted_non_members_make_the_leader_withdraw_the_session_key() {
     for (strangers, plan) in [(Strangers::Joining, None), (Strangers::Accepted, Some(KeyPlan::Withdraw))] {

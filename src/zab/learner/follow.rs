@@ -15,8 +15,8 @@ use crate::wire::quorum::{
 };
 use crate::zab::follows;
 
-/// The maximum number of unanswered pings. Above this limit, the oldest pings are dropped. The caller answers pings by
-/// calling [`Learner::touches`].
+/// The maximum number of the leader's pings that may wait for an answer. A ping waits until the caller reports the
+/// active sessions with [`Learner::touches`]. At the limit, each new ping pushes out the oldest one.
 const PINGS_MAX: usize = 4096;
 
 impl Learner {

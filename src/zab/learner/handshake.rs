@@ -77,9 +77,9 @@ impl Learner {
         Ok(())
     }
 
-    /// Rejects an epoch that is far beyond the last known epoch. Without this check, any peer at the leader's address
-    /// could use up all epoch numbers. A server that has never accepted an epoch skips the check, because it may join
-    /// any ensemble.
+    /// Rejects an epoch that is far beyond the last known epoch. Epochs never decrease, so a peer posing as the leader
+    /// could otherwise use them all up with one huge epoch. A server that has never accepted an epoch skips the check,
+    /// because it may join any ensemble.
     fn check_leap(&self, epoch: Epoch) -> Result<(), Refusal> {
         let known = self.accepted.max(self.options.reported_epoch);
         if self.accepted == Epoch(0) || epoch.is_in_reach_of(known) {
@@ -91,8 +91,8 @@ impl Learner {
         )))
     }
 
-    /// Whether this server must not follow the leader, because the operator has not finished a restore. A restore is
-    /// finished only when both servers have been restored from the same snapshot file.
+    /// Whether this server must not follow the leader, because a restore is unfinished. The operator must restore both
+    /// this server and the leader from the same snapshot file.
     ///
     /// If only this server was restored, following the leader would undo the restore. If only the leader was restored,
     /// following it would overwrite this server's data without the operator's consent.
@@ -115,9 +115,9 @@ impl Learner {
     /// different records. So such data counts as part of the leader's history only if both history ids are known and
     /// equal. Otherwise the data is *foreign*: it belongs to another history.
     ///
-    /// Second, data from Apache or from earlier releases has no id. Such data is foreign if the leader's history began
-    /// with an empty tree or with a restore. A history of that kind has had an id from its start, so data without an id
-    /// cannot belong to it. The leader's id shows how the leader's history began.
+    /// Second, data from Apache or from earlier releases has no history id. The leader's id can still prove that such
+    /// data is foreign, because an id shows how its history began. A history that began with an empty tree or with a
+    /// restore has had an id from the start. Data without an id cannot belong to such a history.
     pub fn is_of_another_history(&self) -> bool {
         let is_alone = self.current == Epoch(0) && self.last_logged > Zxid::ZERO;
         let (own, leaders) = (self.told_history(), self.leaders_history);
@@ -127,14 +127,15 @@ impl Learner {
             || is_alone && (own != leaders || own == HistoryId::UNKNOWN)
     }
 
-    /// Whether this server has data that predates the leader's history. That is the case if the leader's history
-    /// started from an empty tree after this server's history had begun.
+    /// Whether this server has data from before the leader's history began. This happens if the leader started over
+    /// with an empty tree, while this server kept its older history.
     pub fn has_younger_leader(&self) -> bool {
         self.last_logged > Zxid::ZERO && self.leaders_history.is_younger_than(self.options.history)
     }
 
-    /// Whether a TRUNC to `zxid` suggests that the leader has lost its data. The check applies only if this server or
-    /// the leader has no history id, so that the ids cannot be compared.
+    /// Whether a TRUNC to `zxid` suggests that the leader has lost its data. Normally this server detects such a loss
+    /// by comparing its history id with the leader's. This check is a fallback, and applies only if one of the two ids
+    /// is unknown.
     ///
     /// It is normal for a leader to truncate the last records of an earlier epoch. A truncation is suspect only if it
     /// removes all records, or records of the leader's own epoch.

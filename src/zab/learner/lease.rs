@@ -3,15 +3,16 @@
 //! A learner may answer reads only while it holds a lease, which the leader renews. This limits how stale a read can
 //! be. For example, if the leader ends a session, the learner stops answering that session's reads within two ticks.
 //!
-//! To renew its lease, the learner sends the leader a lease request every half tick. The answer arrives after all
-//! commits that the leader sent before it. The learner is then at least as up to date as the leader was when the
-//! request was sent. So the lease counts from the time of sending.
+//! To renew its lease, the learner sends the leader a lease request every half tick. The renewed lease counts from the
+//! moment when the learner sent the request. This is safe because the leader's answer cannot overtake earlier commits.
+//! When the answer arrives, the learner has therefore received everything that was committed before that moment.
 //!
 //! An ordinary packet from the leader cannot renew the lease, because it may be old. It may have waited in a backlog,
 //! or in the socket while this process was suspended.
 //!
-//! The request is a REVALIDATE of session 0, which never exists. Apache's leaders answer it too. SYNC is not used,
-//! because its answer might have to wait for the leader's disk.
+//! On the wire, a lease request is a REVALIDATE packet for session 0. No such session exists, but every leader answers
+//! the packet, including an Apache leader. A SYNC packet would be a worse choice, because its answer might have to wait
+//! for the leader's disk.
 
 use std::collections::VecDeque;
 use std::time::Duration;

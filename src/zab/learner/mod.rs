@@ -40,9 +40,9 @@ use crate::wire::session_key::KeyUse;
 /// long before that.
 pub const WAITING_BYTES_MAX: usize = 256 << 20;
 
-/// The learner queues incoming packets while it installs a snapshot. If the queue exceeds this many bytes, the learner
-/// reads more slowly from the leader. That is harmless, because the leader need not keep the unsent records in memory.
-/// It can read them from its log later.
+/// The queue size, in bytes, above which a learner reads more slowly from the leader while it installs a snapshot.
+/// During the installation, the learner has to queue all incoming packets. Slow reading does not fill the leader's
+/// memory, because the leader can read the unsent records from its log later.
 const INSTALLING_BYTES_MAX: usize = 8 << 20;
 
 /// An action for the learner's caller. Actions must be performed in order.
@@ -69,8 +69,9 @@ pub enum LearnerAction {
         /// The zxid of the last record to keep.
         to: Zxid,
     },
-    /// The next bytes on the link are a snapshot as of `zxid`. Read it into a separate state, call
-    /// [`Learner::snapshot_received`], then continue with packets. Discard an incomplete snapshot (ZOOKEEPER-3642).
+    /// The next bytes on the link are a snapshot as of `zxid`. The caller must load it without changing the server's
+    /// current state, and then call [`Learner::snapshot_received`]. After the snapshot, the link carries packets again.
+    /// The caller must discard an incomplete snapshot (ZOOKEEPER-3642).
     ///
     /// An Apache leader's snapshot is fuzzy: it has everything up to `zxid`, and perhaps effects of later records. The
     /// leader also sends those later records. Apply them as in log replay, which tolerates a record whose effects are
@@ -92,8 +93,8 @@ pub enum LearnerAction {
     /// This action comes before the `Append` of the reconfiguration's record. The configuration must become durable
     /// before that record does, or at the same time.
     ///
-    /// If the configuration came with NEWLEADER instead (`is_awaited`), the caller must call
-    /// [`Learner::configuration_saved`] once the configuration is durable.
+    /// A configuration can also arrive with NEWLEADER. In that case `is_awaited` is true, and the learner waits until
+    /// the configuration is durable. The caller must then call [`Learner::configuration_saved`].
     ConfigurationSeen {
         /// The proposed configuration, as text.
         text: Bytes,
@@ -142,8 +143,9 @@ pub enum LearnerAction {
     Abandon {
         /// The reason, for the log message.
         why: String,
-        /// Whether the leader's records conflict with the local history. If so, the caller sets
-        /// [`Options::want_snapshot`], but only for its next attempt to follow a leader.
+        /// Whether the learner needs a snapshot, because the leader's records do not fit its own history. If so, the
+        /// caller sets [`Options::want_snapshot`] for the next attempt to follow a leader. The caller clears that
+        /// option again for later attempts.
         want_snapshot: bool,
     },
 }
@@ -202,8 +204,8 @@ pub struct Learner {
     leaders_key: KeyUse,
     /// When the last packet arrived or the last disk operation completed.
     heard: Instant,
-    /// While this learner waits for its disk, it sends keep-alive pings to the leader. It does so only if the leader
-    /// accepts such pings (`gives_signs`). `sign_given` is the time of the last ping.
+    /// While this learner waits for its disk, it can send keep-alive pings to the leader. `gives_signs` is true if the
+    /// leader accepts such pings. `sign_given` is the time of the last ping.
     gives_signs: bool,
     sign_given: Instant,
     /// The zxid at which synchronization began. This server already has all records up to it.
@@ -229,8 +231,9 @@ pub struct Learner {
     leaders_configuration: Option<Bytes>,
     /// Whether the learner is waiting for the configuration from NEWLEADER to be saved.
     awaits_configuration: bool,
-    /// Whether the learner still has to acknowledge UPTODATE. The ACK is held back until [`Learner::history_is_proven`]
-    /// is called.
+    /// Whether the learner has received UPTODATE but has not acknowledged it yet. That ACK lets the leader count this
+    /// server toward quorums, so this server must not be missing any acknowledged write. The learner sends the ACK only
+    /// after the caller confirms this with [`Learner::history_is_proven`].
     owes_proof: bool,
     /// Packets from the leader that cannot be handled until a disk operation completes.
     inbox: VecDeque<QuorumPacket>,
@@ -396,8 +399,8 @@ impl Learner {
 
     /// Whether the caller should read slowly from the leader until the learner's current disk operation completes.
     ///
-    /// A backlog of records that wait for a COMMIT or for UPTODATE never causes back-pressure. The learner must keep
-    /// reading to receive the COMMIT or UPTODATE.
+    /// Only a disk operation causes this back-pressure. Records can also pile up while they wait for a COMMIT or for
+    /// UPTODATE. But the learner must then keep reading, or it would never receive that packet.
     pub const fn is_full(&self) -> bool {
         let is_installing = matches!(self.phase, LearnerPhase::Installing) && self.gives_signs;
         let bytes_max = if is_installing { INSTALLING_BYTES_MAX } else { WAITING_BYTES_MAX / 4 };
@@ -429,8 +432,8 @@ impl Learner {
         }
     }
 
-    /// Lets the leader count this server towards quorums. Call it only when this server is known to hold every write
-    /// that it ever acknowledged. That knowledge must already be saved on disk.
+    /// Tells the leader that it may count this server towards quorums. Call this only once it is certain that this
+    /// server holds every write that it ever acknowledged. The caller must first record that fact on disk.
     pub fn history_is_proven(&mut self) {
         if std::mem::take(&mut self.owes_proof) {
             self.send(QuorumPacket::new(PacketType::ACK, Zxid::new(self.epoch, 0)));

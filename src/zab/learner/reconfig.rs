@@ -23,8 +23,8 @@ impl Learner {
         Ok(())
     }
 
-    /// If the record is a reconfiguration, asks the caller to save its configuration. Call this before appending the
-    /// record, so that the configuration is saved first.
+    /// If the record is a reconfiguration, asks the learner's caller to save the proposed configuration. Call this
+    /// function before appending the record to the log, so that the configuration is saved before the record.
     pub(super) fn see_configuration(&mut self, zxid: Zxid, record: &Bytes) {
         if let Some(text) = configuration_of(record) {
             self.proposed_configurations.push_back((zxid, text.clone()));

@@ -1,9 +1,9 @@
 //! Synchronizes a learner with its leader. The steps, from ACKEPOCH to UPTODATE, have the same order as in
 //! `Learner.syncWithLeader` of Apache 3.9.5.
 //!
-//! Before NEWLEADER, the learner logs committed records as they arrive, whereas Apache buffers them first. At NEWLEADER
-//! the learner waits until the log is durable, saves currentEpoch, and then sends the ACK. It holds back an uncommitted
-//! proposal until that proposal's commit or UPTODATE arrives.
+//! Before NEWLEADER, the learner logs committed records as they arrive, whereas Apache buffers them first. The learner
+//! does not log an uncommitted proposal until either its commit or UPTODATE arrives. At NEWLEADER, the learner waits
+//! until the log is durable, saves currentEpoch, and then sends the ACK.
 //!
 //! Between NEWLEADER and UPTODATE, the learner logs each write as soon as it is committed, and delays only the ACKs. It
 //! must not buffer these writes, because there is no limit on their number. Clients keep writing while a snapshot is
@@ -84,9 +84,11 @@ impl Learner {
     /// Call this once the truncation of the log is durable. `last` is the zxid of the log's last record. If the log is
     /// empty, pass the zxid that precedes the start of the log.
     ///
-    /// The log must now end at the zxid that the leader named in TRUNC. Otherwise the learner disconnects, and asks for
-    /// a snapshot when it reconnects (ZOOKEEPER-1154, ZOOKEEPER-3701). The exception is a TRUNC to the start of an
-    /// epoch (counter 0). No record has such a zxid, so the log may end earlier.
+    /// The learner checks that the log ends at the zxid that the leader named in TRUNC. If it does not, the learner
+    /// disconnects, and asks for a snapshot when it reconnects (ZOOKEEPER-1154, ZOOKEEPER-3701).
+    ///
+    /// TRUNC may also name the start of an epoch (counter 0). No record has such a zxid, so the learner then also
+    /// accepts a log that ends earlier.
     pub fn truncated(&mut self, now: Instant, last: Zxid) {
         if self.phase != LearnerPhase::Truncating {
             return;
@@ -161,9 +163,9 @@ impl Learner {
             _ => Ok(()),
         }
     }
-    /// Rejects a configuration whose version is implausibly high, because no later leader could replace it. A
-    /// configuration's version is a zxid, and a reconfiguration must never lower the version. If the version were far
-    /// ahead of the leader's epoch, the zxids of later reconfigurations would be too low.
+    /// Rejects a configuration whose version is implausibly high. A version is the zxid of a reconfiguration, and
+    /// versions must never decrease. If a version were far ahead of the leader's epoch, later reconfigurations would
+    /// have lower zxids. No later leader could then replace the configuration.
     ///
     /// A version is still accepted if its epoch exceeds the leader's epoch only slightly. Such a version occurs if the
     /// leader's data was restored to an earlier state, but its configuration files were not.

@@ -163,7 +163,8 @@ fn members_join_only_if_both_or_neither_were_restored() {
     use crate::wire::quorum::LeaderInfo;
     let (old, unknown) = (HistoryId(7), HistoryId::UNKNOWN);
     let [restored, other] = [1 << 60, 2 << 60].map(|file| old.after_restore(file, true));
-    // `expected` is `None` if the learner refuses to join. Otherwise it says whether a snapshot is needed.
+    // `expected` is `None` if the learner must refuse to join the leader. It is `Some(true)` if the learner joins and
+    // needs a snapshot, and `Some(false)` if it joins without needing one.
     for (history, is_newly_restored, leaders, expected) in [
         (restored, true, restored, Some(false)),
         (restored, true, old, None),
@@ -467,8 +468,9 @@ fn progress_pings_are_sent_during_installation_if_the_leader_supports_them() {
             assert_eq!(signs.len(), usize::from(accepts));
             assert!(signs.iter().all(|action| *action == sign(INSTALLING)), "{signs:?}");
         }
-        // While it installs a snapshot, the learner applies back-pressure early, at `INSTALLING_BYTES_MAX`. It does not
-        // do so with an Apache leader, which would have to keep the unsent records in memory.
+        // While the learner installs a snapshot, it applies back-pressure as soon as its queue reaches
+        // `INSTALLING_BYTES_MAX`. With an Apache leader (`accepts` is false), the learner keeps reading instead. That
+        // leader would otherwise have to keep the unsent records in memory.
         let data = long_record(zxid(4, 21), INSTALLING_BYTES_MAX);
         learner.packet(NOW, QuorumPacket::with_data(PacketType::PROPOSAL, zxid(4, 21), data));
         assert_eq!(learner.is_full(), accepts);
@@ -499,9 +501,11 @@ fn new_leader_must_match_the_epoch_and_carries_the_configuration() {
     assert_eq!(actions(&mut learner), [SAVE_CURRENT]);
 }
 
-/// UPTODATE does not activate a configuration that was proposed in the leader's current epoch, because that proposal
-/// may never commit. UPTODATE does activate a configuration from any other epoch, even a later one. A configuration can
-/// be from a later epoch if an Apache leader's data was wiped but its configuration files were kept.
+/// UPTODATE activates the leader's configuration, unless that configuration was proposed in the leader's current epoch.
+/// Such a proposal may never commit.
+///
+/// The test also covers a configuration whose epoch is later than the leader's. That can happen if someone wiped an
+/// Apache leader's data but kept its configuration files.
 #[test]
 fn up_to_date_activates_the_leaders_configuration_unless_its_term_proposed_it() {
     for (version, is_activated) in [("500000000", true), ("500000007", false), ("400000007", true), ("900000007", true)]
@@ -629,8 +633,8 @@ fn packets_in_the_wrong_phase_are_refused() {
     assert!(is_abandoned(&feed(&mut learner, [up_to_date()]), "unexpected packet UPTODATE"));
     let mut learner = registered(false);
     assert!(is_abandoned(&feed(&mut learner, [proposal(zxid(4, 8))]), "instead of DIFF, TRUNC or SNAP"));
-    // The learner rejects SNAP at once, even while it waits for its disk. It queues other packets during that wait. But
-    // SNAP is followed by raw snapshot bytes, which cannot be queued as packets.
+    // While the learner waits for its disk, it normally queues incoming packets. An unexpected SNAP is the exception:
+    // the learner rejects it at once. SNAP is followed by raw snapshot bytes, which cannot be queued as packets.
     let mut learner = in_diff(false);
     feed(&mut learner, [proposal(zxid(4, 8)), commit(zxid(4, 8)), new_leader()]);
     assert!(is_abandoned(&feed(&mut learner, [packet(PacketType::SNAP, START)]), "unexpected packet SNAP"));
@@ -696,9 +700,9 @@ fn an_epoch_above_the_maximum_is_refused() {
     }
 }
 
-/// A learner refuses a leader whose epoch is far above its own, unless a quorum reports that epoch too. Otherwise, any
-/// peer at the leader's address could announce a huge epoch. Epochs never decrease, so the ensemble would then run out
-/// of epoch numbers.
+/// A learner refuses a leader whose epoch is far above the learner's own, unless a quorum also reports that epoch.
+/// Without this check, any peer at the leader's address could announce an epoch near the maximum. Epochs never
+/// decrease, so the ensemble would soon run out of them.
 #[test]
 fn a_large_epoch_increase_is_refused_unless_a_quorum_reports_it() {
     let follows = |accepted: u32, reported_epoch: u32, epoch: u32| {
@@ -773,8 +777,8 @@ fn the_lease_starts_when_the_answered_request_was_sent() {
     assert_eq!(learner.serves_until(), woken + lease);
 }
 
-/// A learner receives packets continuously, but each has waited in a long backlog. Such packets must not renew its
-/// lease (seed 125269 of the simulator).
+/// A learner that lags far behind must lose its lease, even though it keeps receiving packets. Each packet has waited
+/// in a long backlog, so it does not prove that the leader still leads (seed 125269 of the simulator).
 #[test]
 fn a_lagging_learner_loses_its_lease() {
     let (step, lease) = (Duration::from_millis(100), Duration::from_secs(3));
@@ -793,8 +797,9 @@ fn a_lagging_learner_loses_its_lease() {
     assert_eq!(questions, crate::zab::QUESTIONS_MAX);
 }
 
-/// The learner renews its lease on its own timer. The leader in this test sends no pings, as if its `tickTime` were
-/// much longer.
+/// The learner must renew its lease on its own timer, without relying on the leader's pings. The leader in this test
+/// sends no pings, like a leader whose `tickTime` is much longer than the learner's. It also takes a whole tick to
+/// answer each renewal request.
 #[test]
 fn the_lease_has_no_gaps_if_answers_take_a_tick() {
     let (step, tick) = (Duration::from_millis(100), Duration::from_secs(2));

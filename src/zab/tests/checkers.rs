@@ -11,8 +11,8 @@ impl Cluster {
     /// Checks that a newly established leader's history contains all commits of earlier epochs. That whole history then
     /// counts as committed.
     ///
-    /// A slow leader may become established when a newer epoch already has an established leader. The slow leader can
-    /// then commit nothing new, so its history must be a prefix of the cluster's committed history.
+    /// A slow leader may become established late, after the leader of a newer epoch. It can then commit nothing new. So
+    /// in that case, its history must be a prefix of what the cluster has already committed.
     pub(super) fn check_established(&mut self, id: ServerId, epoch: Epoch) {
         let needed = self.growth.iter().filter(|(earlier, _)| *earlier < epoch).map(|(_, len)| *len).max().unwrap_or(0);
         let log = self.nodes[&id].log.clone();

@@ -344,8 +344,9 @@ impl Cluster {
         let now = self.now;
         let is_end = matches!(message, Message::Closed);
         if is_end && let Some(wire) = self.wires.get_mut(&id) {
-            // The receiver learns that the link is closed, and closes its own end. Drop the messages that are still in
-            // flight in the opposite direction. Keep only `Closed`, so that the other side still learns of the close.
+            // The receiver learns that the link is closed, so it closes its own end. Drop the messages from the
+            // receiver that are still in flight. Keep only a `Closed` message, so that the other side still learns of
+            // the close.
             let back = if to_leader { &mut wire.to_learner } else { &mut wire.to_leader };
             back.retain(|message| matches!(message, Message::Closed));
         }
@@ -502,8 +503,8 @@ impl Cluster {
             learner.request(SessionId(7), 1, OpCode::CREATE, Bytes::from_static(b"/a"), Vec::new());
             return self.carry_out(id);
         }
-        // Several servers may act as leader, because an old leader may not know yet that it was replaced. Send most
-        // writes to the newest leader. In some runs, the old leader then gets no writes at all.
+        // Send most writes to the newest leader, so that in some runs an old leader gets no writes at all. An old
+        // leader can still be active, because it may not know yet that it was replaced.
         let newest = self.ids().into_iter().filter(|id| is_ready(&self.nodes[id])).max_by_key(|id| self.summary(*id));
         let chosen = if self.random.chance(80) { newest } else { self.pick(is_ready) };
         if let Some(id) = chosen {

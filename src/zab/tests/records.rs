@@ -1,4 +1,5 @@
-//! Builds test transactions as the log and proposals carry them. ZAB sees only their zxid and bytes.
+//! Builds transactions for tests, encoded in the same way as in the log and in proposals. ZAB sees only a transaction's
+//! zxid and bytes.
 
 use bytes::Bytes;
 

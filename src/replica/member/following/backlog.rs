@@ -8,21 +8,24 @@ use crate::storage::log::{Batch, BatchBuilder};
 use crate::zab::WAITING_BYTES_MAX;
 
 /// The maximum size in bytes of the records that wait for log space. Above this limit, the learner disconnects from the
-/// leader. It cannot rely on the leader to notice the lag, because observers send no ACKs.
+/// leader. The learner must check this itself, because it may be an observer. Observers send no ACKs, so the leader
+/// does not notice when they fall behind.
 ///
 /// A joining learner may receive the leader's whole in-memory history at once (64 MiB, `zab::history`). The limit is
 /// larger than that history, so that a learner with a slow disk can still join.
 const HELD_BYTES_MAX: u64 = 128 << 20;
 
-/// The backlog limit while the learner is catching up. It is higher than `HELD_BYTES_MAX`, because records pile up
-/// during a long disk operation, such as installing a snapshot. Those records then enter the backlog all at once.
+/// The backlog limit while the learner is catching up, which is higher than `HELD_BYTES_MAX`. During a long disk
+/// operation, such as installing a snapshot, the learner buffers incoming records outside the backlog. When the
+/// operation ends, all these records enter the backlog at once.
 ///
 /// The learner switches to `HELD_BYTES_MAX` as soon as it serves clients and its backlog is empty.
 const HELD_AT_FIRST_BYTES_MAX: u64 = HELD_BYTES_MAX + WAITING_BYTES_MAX as u64;
 
-/// A learner that is catching up reads more slowly from the leader once its backlog exceeds this many bytes. Clients
-/// keep writing while the leader sends a snapshot. Those writes all reach the learner right after the snapshot,
-/// possibly faster than its disk can log them.
+/// The backlog size, in bytes, above which a learner that is catching up reads more slowly from the leader.
+///
+/// The backlog can grow quickly after a snapshot. Clients keep writing while the leader sends the snapshot. Their
+/// writes then reach the learner all at once, possibly faster than its disk can log them.
 pub(crate) const HELD_SLOW_BYTES: u64 = HELD_BYTES_MAX / 4;
 
 /// Collects records into batches, and holds the batches until the log has space.

@@ -82,9 +82,9 @@ impl Forwarding {
                 } else {
                     self.waiting.push(write.session, waiting);
                 }
-                // Forward the write even if the client's earlier `sync` is still unanswered. The client may have sent
-                // reads between the `sync` and the write, and those reads must not see the write. They do not see it,
-                // because the leader answers the `sync` before it commits the write.
+                // Forward a write at once, even if an earlier `sync` from the same client is still unanswered. Reads
+                // that the client sent between the `sync` and the write wait for the `sync`, and must not see the
+                // write. That is guaranteed, because the leader answers the `sync` before it commits the write.
                 let (body, identities) = (Bytes::copy_from_slice(request.body), write.identities.to_vec());
                 zab.request(write.session, write.xid.0, write.op, body, identities);
             }
@@ -110,14 +110,15 @@ impl Forwarding {
         false
     }
 
-    /// Keeps a local client's earlier reads from seeing its later write. Call this before applying a committed record,
-    /// because the record may be such a write. If necessary, this function ends the current segment of the open batch.
-    /// The earlier reads are then served from that segment's tree version, which does not contain the write.
+    /// Prevents a read from seeing a write that the same local client sent after it. Call this before applying a
+    /// committed record, because the record may be such a write. If necessary, this function ends the current segment
+    /// of the open batch. The client's earlier reads are then served from that segment's tree version, which does not
+    /// contain the write.
     pub(super) fn prepare_segment(&self, core: &mut Core, record: &[u8]) {
         let Ok(header) = TxnHeader::decode(&mut Reader::new(record)) else { return };
-        // A `createSession` record can be the start of a client's `closeSession`. Closing a session may take several
-        // transactions, and the first is only a marker that reuses the `createSession` opcode. So if the session has a
-        // pending `closeSession`, match this record to that request.
+        // Closing a session may take several transactions. The first of them only marks the session as closing, and
+        // reuses the `createSession` opcode. So if the session has a pending `closeSession` request, a `createSession`
+        // record belongs to that request.
         let asks_for_end = || self.waiting.end_of(header.session).filter(|_| header.op == OpCode::CREATE_SESSION);
         if let Some(waiting) = self.waiting.front(header.session, header.cxid).or_else(asks_for_end) {
             waiting.begin_write(core);
@@ -129,7 +130,8 @@ impl Forwarding {
     pub(super) fn answer_followed(&mut self, core: &mut Core, followed: &Followed<'_>) -> bool {
         let session = followed.header.session;
         if begins_end(&followed.header, &followed.txn) {
-            // This is only the first of several transactions that close the session. The last one gets the response.
+            // Closing this session takes several transactions, and this is the first. The client gets its response only
+            // after the last one.
             let asker = self.waiting.end_of(session).map(Waiting::connection);
             clients::close_ended(core, followed.closed, asker);
             return false;

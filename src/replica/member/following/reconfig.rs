@@ -25,29 +25,29 @@ pub(super) struct Reconfiguration {
 }
 
 impl Reconfiguration {
-    /// Notes that the open batch contains the response to a `reconfig` request from a client of this server. Call this
-    /// when that reconfiguration is committed.
+    /// Call this when a `reconfig` request from a client of this server is committed. It records that the open batch
+    /// now contains the response to that request.
     pub(super) const fn note_answer(&mut self, session: SessionId) {
         self.requested_by = Some(session);
         self.is_answer_open = true;
     }
 
-    /// Call this when closing the open batch. Returns whether the caller must hold the batch back because it contains
-    /// the response to a `reconfig`. That response must wait until both this server and a quorum have saved the new
-    /// configuration.
+    /// Returns whether the caller must delay publishing the open batch. Call this when closing that batch. A batch that
+    /// contains the response to a `reconfig` must wait until the new configuration is saved. Both this server and a
+    /// quorum must have saved it.
     pub(super) fn take_open_answer(&mut self, configurations: &Configurations) -> bool {
         std::mem::take(&mut self.is_answer_open) && (configurations.is_saving() || self.unconfirmed > 0)
     }
 
-    /// Call this when a configuration is activated. The client that requested it gets its response only after a quorum
-    /// has saved the configuration. To learn when that has happened, the caller sends the leader a `sync` with the
-    /// returned session id. The response is held back until the leader answers.
+    /// Starts to wait until a quorum has saved the configuration that was just activated. The client that requested the
+    /// configuration must not get its response before then. The caller must send the leader a `sync` with the returned
+    /// session id. The wait ends when the leader answers that `sync`.
     ///
     /// Returns `None` if no client of this server requested the configuration, or if the leader changes.
     ///
-    /// The answer to the `sync` proves that a quorum has saved the configuration. The leader answers only after a
-    /// quorum has responded to a later ping or proposal. A member does not respond to those until it has saved the
-    /// configuration.
+    /// The answer to the `sync` proves that a quorum has saved the configuration. Before it answers, the leader waits
+    /// until a quorum has responded to a ping or proposal sent after the activation. Each member saves the
+    /// configuration before it responds to such a packet.
     ///
     /// If the reconfiguration changes the leader, this server sends no `sync`. An answer from the new leader would not
     /// give the same proof.
@@ -57,8 +57,8 @@ impl Reconfiguration {
         session
     }
 
-    /// Ends the oldest wait that `begin_quorum_wait` started. Call this when the leader answers the `sync` that was
-    /// sent for that wait. The answer confirms that a quorum has saved the configuration.
+    /// Notes that a quorum has saved a new configuration. Call this when the leader answers a `sync` that was sent
+    /// after `begin_quorum_wait`. If several such waits are pending, the answer ends the oldest one.
     pub(super) fn end_quorum_wait(&mut self, cx: &mut Context<'_>) -> Step {
         self.unconfirmed -= 1;
         self.finish_if_saved(cx)
@@ -75,9 +75,9 @@ impl Reconfiguration {
         self.leaves.is_some()
     }
 
-    /// Finishes the reconfiguration once both this server and a quorum have saved the new configuration. If a client is
-    /// waiting for its `reconfig` response, this call sends that response. Otherwise it performs the step-down, if one
-    /// is scheduled.
+    /// Finishes the reconfiguration once both this server and a quorum have saved the new configuration. This call
+    /// sends the `reconfig` response if a client is waiting for it. It also performs a step-down that
+    /// `leave_when_saved` has scheduled. If it has just sent a response, however, the step-down waits for a later turn.
     pub(super) fn finish_if_saved(&mut self, cx: &mut Context<'_>) -> Step {
         if cx.configurations.is_saving() || self.unconfirmed > 0 {
             return Ok(());
@@ -92,9 +92,9 @@ impl Reconfiguration {
 pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u8], is_awaited: bool) -> Step {
     if cx.is_reconfig_enabled() {
         match parse(text) {
-            // During catch-up, the leader may replay an old reconfiguration that is no newer than the active
-            // configuration. Ignore such a transaction, but never a configuration that came with NEWLEADER
-            // (`is_awaited`).
+            // Ignore a reconfig transaction whose configuration is no newer than the active one. The leader may replay
+            // such old transactions during catch-up. This check does not apply to a configuration that came with
+            // NEWLEADER (`is_awaited`).
             Some(membership) if !is_awaited && membership.version <= cx.configurations.active().version => {}
             Some(membership) => cx.configurations.set_last_seen(cx.core, cx.election, Arc::new(membership)),
             None => tracing::error!(
@@ -106,8 +106,8 @@ pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u
         // Skip `can_keep` for configurations received before NEWLEADER, because they may be outdated.
         let is_current = is_awaited || zab.phase() >= LearnerPhase::AwaitUpToDate;
         if is_current && !can_keep(cx.configurations.active(), text) {
-            // Stop following the leader. If this server acknowledged the new configuration, it would promise to use it.
-            // With `reconfigEnabled` off, it cannot keep that promise.
+            // With `reconfigEnabled` off, this server cannot switch to the new configuration. An acknowledgment would
+            // tell the leader that it will switch. So the server stops following the leader instead.
             cx.abstain();
             return Err(StepDown::because(
                 "the ensemble was reconfigured, and reconfigEnabled is false on this server",
@@ -127,9 +127,9 @@ pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u
 /// With that setting off, a server never saves a new configuration (ZOOKEEPER-3829). The operator must therefore keep
 /// the configuration files of all servers equal.
 ///
-/// Unlike Apache, this server then refuses to follow a reconfigured ensemble. If it followed, it would acknowledge the
-/// new configuration but forget it on restart. Several such servers could form a quorum of the old configuration and
-/// elect a second leader.
+/// If the ensemble has been reconfigured nevertheless, this server refuses to follow the leader, unlike Apache. If it
+/// followed, it would acknowledge the new configuration but forget it on restart. Several such servers could form a
+/// quorum of the old configuration and elect a second leader.
 fn can_keep(own: &Membership, leaders_text: &[u8]) -> bool {
     let theirs = parse(leaders_text);
     if theirs.as_ref().is_some_and(|theirs| theirs.same_members(own)) {

@@ -5,18 +5,18 @@
 //! its data joins, plain ZAB would delete that data. To let the member detect this case, each history has an id
 //! ([`HistoryId`]). Members save the id with their data.
 //!
-//! A member suspects an unrelated history if the leader's history id differs from its own. A member that was a
-//! standalone server until now has the same suspicion. In both cases, it rejects DIFF and TRUNC, and accepts only a
-//! whole snapshot ([`crate::zab::Learner`]). Before installing that snapshot, the member checks whether it would lose
-//! its own data ([`View::loss_by`](crate::tree::View::loss_by)).
+//! A member suspects an unrelated history in two cases: the leader's history id differs from its own, or the member was
+//! a standalone server until now. The member then rejects DIFF and TRUNC, and accepts only a whole snapshot
+//! ([`crate::zab::Learner`]). Before installing that snapshot, the member checks whether it would lose its own data
+//! ([`View::loss_by`](crate::tree::View::loss_by)).
 //!
 //! When all servers start together, members with unrelated histories can also take part in the same election. The
 //! election picks the winner by epoch and history length. A member with the losing history normally follows the winner,
 //! and keeps its own old files on disk.
 //!
-//! There are two exceptions. The member refuses to follow if the winning history began later than its own. This holds
-//! even if the winner has reached a higher epoch. The member also refuses if its data comes from a standalone server.
-//! Such data has no epoch, so the election cannot compare it with the other history.
+//! In two cases, the member refuses to follow the winner. The first is that the winner's history began later than the
+//! member's. This holds even if the winner has reached a higher epoch. The second is that the member's data comes from
+//! a standalone server. Such data has no epoch, so the election cannot compare it with the winner's history.
 //!
 //! A member that has refused to follow keeps its data and serves no clients. It does not vote in elections, so the
 //! others continue without it. It still checks periodically for a leader, because the operator may have changed the
@@ -31,8 +31,8 @@ use crate::zab::Learner;
 
 /// Returns the leader's history id if this member should save it now. A member without data saves the id at once.
 ///
-/// A member with data must wait until it has adopted the leader's data. At that point it saves the leader's epoch as
-/// its current epoch, so `current` is `Some`. It saves the id together with that epoch.
+/// A member with data saves the id only after it has adopted the leader's data. At that point, the member saves the
+/// leader's epoch as its current epoch, and saves the id with it. `current` is `Some` only for that save.
 pub(super) fn history_to_save(zab: &Learner, cx: &Context<'_>, current: Option<Epoch>) -> Option<HistoryId> {
     let leaders = zab.leaders_history();
     let is_taken_over = current.is_some() || cx.core.log_end() == Zxid::ZERO;
@@ -55,12 +55,13 @@ pub(super) fn loss_by(zab: &Learner, cx: &Context<'_>, state: &Tree) -> Option<L
     is_suspect.then(|| cx.core.pipeline().view().loss_by(state.view()))?
 }
 
-/// Whether this server must refuse the leader, because adopting the leader's state would lose the data in `loss`.
+/// Whether this server must refuse to follow the leader in order to protect its own data. `loss` describes the data
+/// that adopting the leader's state would delete.
 pub(super) fn must_not_lose(zab: &Learner, cx: &Context<'_>, loss: &Loss) -> bool {
     let log_end = cx.core.log_end();
     let was_standalone = log_end > Zxid::ZERO && log_end.epoch().0 == 0;
-    // Local data that has no history id may belong to the leader's history. That is possible only if every znode in
-    // `loss` was created after the leader's history began.
+    // Local data that has no history id may belong to the leader's history. The creation times can rule this out: a
+    // znode that was created before the leader's history began cannot belong to that history.
     let may_be_leaders =
         cx.disk.epochs().history == HistoryId::UNKNOWN && zab.leaders_history().began_by(loss.oldest.0.cast_unsigned());
     // The leader's history id may differ from this server's, but that alone is no reason to refuse the leader. After an
@@ -71,9 +72,9 @@ pub(super) fn must_not_lose(zab: &Learner, cx: &Context<'_>, loss: &Loss) -> boo
             && (zab.has_younger_leader() || !cx.handover.has_voted_for(zab.leader()))
 }
 
-/// Returns the local data that this server would lose by following a leader with a different history and a lower epoch.
-/// The handshake with such a leader fails before the leader can send a snapshot. The leader's tree is therefore
-/// unknown, and this function assumes that it is empty.
+/// Returns the local data that this server would lose by following a "younger" leader. Such a leader has a different
+/// history and a lower epoch than this server. The handshake with it fails before it can send a snapshot, so its tree
+/// is unknown. This function therefore assumes that the leader's tree is empty.
 pub(super) fn loss_to_younger(zab: &Learner, cx: &Context<'_>) -> Option<Loss> {
     // Return `None` while the operator is still restoring the ensemble from a snapshot file. During a restore, this
     // member must keep voting and soon try again to join. Returning a loss would instead make it refuse the leader and

@@ -33,9 +33,9 @@ use crate::zab::{self, Learner, LearnerAction};
 /// reads a few megabytes per second, so it sees pings and notices a closed connection.
 pub(crate) const SLOW_READ_PAUSE: Duration = Duration::from_millis(50);
 
-/// How long a learner pauses between reads from the leader while its synchronization waits for a disk operation. That
-/// operation may take minutes, and everything that the learner reads meanwhile stays in memory. Reading slowly limits
-/// this memory. It does no harm, because the leader expects no response during the operation.
+/// How long a synchronizing learner pauses between reads from the leader while it waits for its own disk. The disk
+/// operation may take minutes, and everything that the learner reads meanwhile stays in memory. The pauses limit this
+/// memory use. They do no harm, because the leader expects no response during the operation.
 pub(crate) const STEP_READ_PAUSE: Duration = Duration::from_millis(500);
 
 /// The longest pause between two reads from the leader. During a disk operation, the learner buffers the data that it
@@ -54,8 +54,8 @@ pub(crate) struct Following {
     pending: VecDeque<(Zxid, Bytes)>,
     forwarding: Forwarding,
     reconfiguration: Reconfiguration,
-    /// The number of the leader's pings that are not yet answered. The answers wait while a configuration is being
-    /// saved.
+    /// The number of pings from the leader that this server has not answered yet. It delays its answers while it saves
+    /// a configuration, because an answer also confirms that the configuration is saved.
     unanswered_pings: u32,
     /// The records that are not yet durable, kept for latency metrics. Consecutive records with the same creation time
     /// share one entry. An entry holds their last zxid, their creation time and their count.
@@ -102,8 +102,9 @@ impl Following {
         let Phase::Synchronizing { by } = std::mem::replace(&mut self.phase, Phase::Serving { proves_at }) else {
             panic!("a learner starts serving once");
         };
-        // Resume the digest checks. They are suspended after a fuzzy snapshot, because it may contain parts of later
-        // transactions. By UPTODATE, all of those transactions have arrived.
+        // Resume the digest checks, which were suspended when this server installed a fuzzy snapshot. Such a snapshot
+        // may contain parts of later transactions, so the digests need not match at first. By UPTODATE, all of those
+        // transactions have arrived.
         cx.core.pipeline_mut().end_fuzzy();
         cx.core.pipeline_mut().set_leaders_key_use(self.zab.leaders_key());
         reconfiguring::write_config_znode(cx);
@@ -124,7 +125,8 @@ impl Following {
         self.end_doubt_if_proven(cx);
     }
 
-    /// Removes the in-doubt mark once everything received before UPTODATE is durable. The member may then vote again.
+    /// Clears the "in doubt" mark once all records that the leader sent before UPTODATE are durable. The mark means
+    /// that this member may have lost acknowledged writes. After the mark is cleared, the member's vote counts again.
     fn end_doubt_if_proven(&mut self, cx: &mut Context<'_>) {
         if let Phase::Serving { proves_at } = &mut self.phase
             && proves_at.take_if(|at| cx.core.log_durable() >= *at).is_some()
@@ -143,9 +145,9 @@ impl Following {
     /// Reconnects to the same leader, without an election, and requests a snapshot. This is needed when the leader's
     /// records do not match the local history.
     ///
-    /// An election at this point could start an endless cycle. To request a snapshot, a follower hides its history from
-    /// the leader. Such a follower does not count towards the quorum that establishes an epoch. This is harmless with
-    /// the current leader, because its epoch is already established.
+    /// This server skips the election, because an election could start an endless cycle of failures. To request a
+    /// snapshot, a follower hides its history from the leader. Such a follower does not count towards the quorum that
+    /// establishes an epoch. This is harmless with the current leader, whose epoch is already established.
     ///
     /// But a newly elected leader may need this server for its quorum, for example if only two members are left. If
     /// this server hides its history, the new leader gets no quorum. If this server shows its history, synchronization

@@ -1,9 +1,10 @@
 //! Per-session queues of the requests that a learner has forwarded to the leader.
 //!
-//! The leader answers a write with a committed transaction that carries the request's session and cxid. It answers
-//! `sync` requests with SYNC packets, in the order of the requests. The learner responds only to the request at the
-//! front of a queue. So a client gets its responses in request order, regardless of the order of the leader's answers
-//! (Apache's `CommitProcessor`).
+//! The queues ensure that a client gets its responses in request order, as Apache's `CommitProcessor` does. The
+//! leader's answers may arrive in another order, so the learner responds only to the request at the front of a queue.
+//!
+//! The leader answers a write with a committed transaction, which carries the request's session and cxid. It answers
+//! `sync` requests with SYNC packets, in the order of those requests.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -70,8 +71,9 @@ impl Waiting {
         Self { after_read: write.after_read, ..Self::new(write.connection, write.xid, write.op) }
     }
 
-    /// Stores two details that the response needs, but that the leader's transaction lacks: a more precise error code,
-    /// and the indexes of a multi's `create2` operations.
+    /// Stores what this server needs to build the response but will not find in the leader's transaction. `refused` is
+    /// a more precise error code that replaces the leader's error. `create2s` holds the indexes of the `create2`
+    /// operations in a multi.
     pub(super) fn forwarded(self, refused: Option<ErrorCode>, create2s: Vec<u32>) -> Self {
         Self { refused, create2s, ..self }
     }
@@ -80,9 +82,9 @@ impl Waiting {
         self.connection
     }
 
-    /// Prepares the open batch for this write. The client may have sent reads between its previous write and this one,
-    /// and those reads must not see this write. If necessary, this function therefore ends the batch's current segment.
-    /// The reads then use the tree version at the end of that segment.
+    /// Prepares the open batch for this write, so that the client's earlier reads do not see it. A read sees the tree
+    /// as it is at the end of a batch segment. So if a read lies between two writes of the client, this function
+    /// ensures that they are in different segments.
     pub(super) fn begin_write(&self, core: &mut Core) {
         core.begin_write(self.connection, self.after_read);
     }
@@ -175,7 +177,7 @@ impl WaitingLines {
     }
 
     /// Completes the oldest `sync`. All transactions up to `zxid` must already be applied. Returns the session that
-    /// sent the `sync`, or [`SessionId::NONE`] if this server sent it for itself.
+    /// sent the `sync`. If the `sync` came from this server itself and not from a client, returns [`SessionId::NONE`].
     pub(super) fn sync_done(&mut self, zxid: Zxid) -> Option<SessionId> {
         let Sync { session, connection, xid, path } = self.syncs.pop_front()?;
         if session == SessionId::NONE {
@@ -192,8 +194,7 @@ impl WaitingLines {
         Some(session)
     }
 
-    /// Finds the request that produced the session's transaction with this `cxid`. Looks only at the front of the
-    /// session's queue, and returns `None` if the request there does not match.
+    /// Returns the session's oldest waiting request, if it is the one that produced the transaction with this `cxid`.
     pub(super) fn front(&self, session: SessionId, cxid: i32) -> Option<&Waiting> {
         let front = self.lines.get(&session)?.front()?;
         (front.answer.is_none() && front.op != OpCode::SYNC && front.xid.0 == cxid).then_some(front)
@@ -236,9 +237,9 @@ impl WaitingLines {
         self.lines.remove(&session);
     }
 
-    /// Forgets a session that will get no more responses, but keeps its entries in `syncs`. Each SYNC packet from the
-    /// leader answers the oldest entry there. If entries were removed, later packets would be matched to the wrong
-    /// requests.
+    /// Forgets a session that will get no more responses. The session's requests stay in the `syncs` queue, because the
+    /// leader will still answer them. Each SYNC packet from the leader is matched to the oldest request in that queue.
+    /// Removing a request would therefore match later packets to the wrong requests.
     pub(super) fn forget(&mut self, session: SessionId) {
         self.lines.remove(&session);
         self.newest.remove(&session);

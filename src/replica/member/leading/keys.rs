@@ -3,9 +3,10 @@
 //! The leader activates a key once every member has connected and supports keys. It withdraws (deactivates) the key
 //! when a server without key support connects, such as an Apache server or an earlier release.
 //!
-//! After a withdrawal, each member disconnects the clients whose passwords were derived from the key. These clients
-//! reconnect, keep their sessions, and receive Apache-style passwords. The server without key support must wait for
-//! these steps before it joins, unless it is needed for a quorum (`zab::leader::keys`).
+//! After the leader withdraws the key, each member disconnects the clients whose passwords were derived from it. These
+//! clients reconnect, keep their sessions, and receive Apache-style passwords. The server without key support waits
+//! until the clients have had time to do so, and then joins. The wait is cut short if the leader may need that server
+//! for a quorum (see `zab::leader::keys`).
 //!
 //! The leader derives each of these steps from the replicated state, so a new leader continues where the previous one
 //! stopped.
@@ -25,8 +26,8 @@ pub(super) fn plan(zab: &mut Leader, core: &Core) -> Option<KeyPlan> {
     zab.plan_key(core.now().instant, pipeline.key_use(), pipeline.view().uses_session_key())
 }
 
-/// Completes the activation or withdrawal of the key for session passwords. The caller first creates the transaction
-/// that carries out `plan`, and then passes its `zxid` here. `was_in_use` says whether the key was in use before that
+/// Does the remaining work after the leader has turned the key for session passwords on or off. The caller has already
+/// created a transaction for `plan`, and `zxid` identifies it. `was_in_use` says whether the key was in use before that
 /// transaction.
 pub(super) fn finish(zab: &mut Leader, core: &mut Core, plan: KeyPlan, zxid: Zxid, was_in_use: bool) {
     zab.key_proposed(plan);

@@ -12,9 +12,9 @@ use crate::wire::quorum::ForwardedRequest;
 pub(super) struct LearnerRequest {
     request: ForwardedRequest,
     identities: Vec<Id<'static>>,
-    /// The sender of the request, which the pipeline compares with the session's current owner. Normally this is the
-    /// link of the learner that forwarded the request. To make the request fail, the leader replaces it with
-    /// [`Owner::MOVED`] or [`Owner::BARRED`].
+    /// Identifies the sender of the request, normally by the link of the learner that forwarded it. The pipeline
+    /// rejects the request if a different sender owns the session. The leader can force that rejection by setting this
+    /// field to [`Owner::MOVED`] or [`Owner::BARRED`].
     owner: Owner,
 }
 
@@ -23,9 +23,8 @@ impl LearnerRequest {
         Self { request, identities, owner: Owner::learner(link.0) }
     }
 
-    /// Notes that the request's session now belongs to the server `owner`. If a different server forwarded this
-    /// request, the request will fail with "session moved". It fails even if the session moves back before the request
-    /// is processed.
+    /// Notes that the server `owner` now owns the request's session. If a different server forwarded the request, the
+    /// request will fail with "session moved". It fails even if the session moves back before the request is processed.
     pub(super) fn note_session_owner(&mut self, owner: Owner) {
         if self.owner != owner && self.owner != Owner::BARRED {
             self.owner = Owner::MOVED;

@@ -35,8 +35,8 @@ struct Link {
 enum Greeting {
     Awaited,
     /// The packet claims a server id that another connection already uses. To choose between the two connections, the
-    /// leader needs the IP addresses that are configured for that id. It holds the packet back until they are resolved
-    /// ([`Action::LookUpMember`]).
+    /// leader looks up the IP addresses configured for that id ([`Action::LookUpMember`]). The packet waits here until
+    /// the lookup finishes.
     Contested(ServerId, QuorumPacket),
     Delivered,
 }
@@ -135,9 +135,10 @@ impl Links {
         }
     }
 
-    /// Holds back `greeting`, the first packet on `link`, because its sender claims the id of a member that is already
-    /// connected. The leader first resolves that member's host names. The addresses help it to decide which connection
-    /// is the real member.
+    /// Handles a new connection, `link`, that claims the id of a member that is already connected. The leader must
+    /// decide which of the two connections is the real member. To do so, it needs the member's addresses, so this
+    /// function requests a lookup of the member's host names. Meanwhile, it holds back `greeting`, the first packet of
+    /// the new connection.
     pub(super) fn contest(&mut self, core: &mut Core, link: LinkId, server: ServerId, greeting: QuorumPacket) {
         if !self.links.values().any(|link| link.contested() == Some(server)) {
             core.emit(Action::LookUpMember(server));
@@ -147,8 +148,9 @@ impl Links {
         }
     }
 
-    /// Returns a link that contests the id `server`, together with the link's first packet. A link contests an id by
-    /// claiming it while another link is using it. Its first packet is then held back until this function takes it.
+    /// Returns a link that has claimed the id `server` while another link was already using that id. The leader holds
+    /// back the first packet of such a *contesting* link. This function removes that packet, and returns it with the
+    /// link.
     pub(super) fn take_contested(&mut self, server: ServerId) -> Option<(LinkId, QuorumPacket)> {
         let (link, entry) = self.links.iter_mut().find(|(_, link)| link.contested() == Some(server))?;
         match std::mem::replace(&mut entry.greeting, Greeting::Delivered) {

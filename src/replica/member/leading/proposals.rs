@@ -15,14 +15,14 @@ pub(super) struct Proposals {
     open: Vec<u8>,
     /// The zxid of each record in `open`, and the offset at which the record ends.
     open_ends: Vec<(Zxid, usize)>,
-    /// The proposed records, in order, kept until they are added to the history. ZAB queues the same records, but has
-    /// already dropped them when the history needs them. It removes each record before it reports the commit, and
-    /// clears its queue when the leader steps down.
+    /// The proposed records, in order, kept until they are added to the history. The ZAB leader has its own queue of
+    /// these records, but drops them too early for this purpose. It removes each record before it reports the commit,
+    /// and it clears the whole queue when it steps down.
     proposed: VecDeque<(Zxid, Bytes)>,
 }
 
 impl Proposals {
-    /// Keeps a copy of a record of the open batch, so that the record can be proposed later.
+    /// Copies a record that has joined the open batch, so that the leader can propose the record later.
     pub(super) fn push(&mut self, zxid: Zxid, record: &[u8]) {
         self.open.extend_from_slice(record);
         self.open_ends.push((zxid, self.open.len()));

@@ -51,9 +51,9 @@ pub(crate) struct Leading {
     /// Set if the leader has decided to step down, but must first finish saving the ensemble configuration to disk. It
     /// steps down as soon as that save completes.
     leaves: Option<StepDown>,
-    /// Data for the latency metrics, with one entry per batch that is not yet durable on this server. An entry holds
-    /// the batch's last zxid and the creation times of its records. The entry is kept separately from the batch,
-    /// because a quorum may commit the batch before the local disk has it.
+    /// Timing data for the latency metrics, with one entry per batch that is not yet durable on this server. An entry
+    /// holds the batch's last zxid and the times at which its records were created. The batch cannot carry this data
+    /// itself, because a quorum may commit the batch before the local write finishes.
     unlogged: VecDeque<(Zxid, Moments)>,
 }
 
@@ -71,11 +71,12 @@ enum Phase {
 
 /// Methods that start and end the leader role.
 impl Leading {
-    /// Starts leading after an election. Even a server that is in doubt (it may have lost acknowledged writes) can win
-    /// an election, once it has heard from all other voters.
+    /// Starts leading after this server has won an election. The server may be in doubt, which means that it may have
+    /// lost acknowledged writes. Such a server can still win once it has heard from all other voters.
     pub(crate) fn start(cx: &mut Context<'_>, mut options: zab::Options) -> Self {
-        // In some cases, a leader may truncate the history of a follower that is ahead of it. Clearing `is_counted`
-        // forbids this while the leader is in doubt, because the follower's extra records may be acknowledged writes.
+        // A leader that is in doubt must not truncate a follower that is ahead of it. The follower's extra records may
+        // be acknowledged writes that the leader has lost. ZAB allows such a truncation during a pending
+        // reconfiguration, but only if `is_counted` is true.
         options.is_counted = !doubt::is_in_doubt(cx);
         options.is_named = options.history != HistoryId::UNKNOWN;
         if !options.is_named {
@@ -335,8 +336,9 @@ impl Leading {
         strangers::log_if_stranger(&self.zab, &self.links, link);
     }
 
-    /// Accepts or closes each waiting connection that claims the server id `server`. These connections have waited for
-    /// the lookup of that server's configured host names. `addresses` is the result of the lookup.
+    /// Decides whether to accept or close the new connections that claim the server id `server`. Another connection was
+    /// already using that id when they arrived. They therefore had to wait while the leader resolved the host names
+    /// configured for `server`. `addresses` is the result of that lookup.
     fn decide_contests(&mut self, cx: &mut Context<'_>, server: ServerId, addresses: &[IpAddr]) -> Step {
         while let Some((link, greeting)) = self.links.take_contested(server) {
             if strangers::is_taken(&self.zab, &self.links, cx.now(), link, server, addresses) {
@@ -404,8 +406,8 @@ impl Leading {
     /// Performs all actions that the ZAB leader has queued.
     pub(crate) fn drive(&mut self, cx: &mut Context<'_>) -> Step {
         self.zab.set_saving(cx.configurations.is_saving());
-        // The key for session passwords counts as in use if the newest or the committed tree version has it. A client's
-        // password may have been derived from the key in either version.
+        // Tell ZAB whether the key for session passwords is in use. Check both the newest and the committed version of
+        // the tree. A client may hold a password that was derived from the key of either version.
         let is_in_use = cx.core.pipeline().view().uses_session_key() || self.committed_version.uses_session_key();
         self.zab.set_key_in_use(cx.now(), is_in_use);
         while let Some(action) = self.zab.poll() {
@@ -414,8 +416,8 @@ impl Leading {
         if self.zab.take_key_news() { self.update_key(cx.core) } else { Ok(()) }
     }
 
-    /// Performs the actions that the last packet caused. Call this before reading the next packet. If the packet was a
-    /// forwarded request, the leader then processes it before later packets can change the state.
+    /// Performs the actions that the last packet caused. Call this before reading the next packet. The leader must
+    /// process a forwarded request before any later packet can change the leader's state.
     fn drive_between_packets(&mut self, cx: &mut Context<'_>) -> Step {
         while let Some(action) = self.zab.poll_between() {
             self.perform(cx, action)?;
@@ -518,8 +520,8 @@ impl Leading {
         let sessions = cx.core.pipeline_mut().sessions_mut();
         for (session, timeout_ms) in touched {
             if is_stranger && sessions.owner(session).is_none() {
-                // Ignore a stranger's claim that this session is active, because no server owns the session. Its client
-                // may be dead, and the stranger must not keep that client's locks alive.
+                // A stranger must not keep alive a session that no server owns. The session's client may be dead, and
+                // its locks would then never be released.
                 continue;
             }
             if sessions.touch_for(session, timeout_ms, Owner::learner(link.0), now) == Err(SessionError::Moved) {
@@ -528,9 +530,9 @@ impl Leading {
         }
     }
 
-    /// Closes the old connection that `session` left on this server when it moved to a learner. Call this when the
-    /// session ends or moves back to this server. Otherwise the client on the old connection could believe that it
-    /// still holds its locks.
+    /// Closes the old connection of a session that has moved from this server to a learner. That connection normally
+    /// stays open for one tick after the move. Call this to close it earlier, when the session ends or moves back to
+    /// this server. Otherwise the client on the old connection could believe that it still holds its locks.
     fn close_left(&mut self, core: &mut Core, session: SessionId) {
         if let Some((_, connection)) = self.left.remove(&session) {
             core.reply(connection, ReplyKind::Close);
@@ -555,18 +557,19 @@ impl Leading {
         Ok(())
     }
 
-    /// Processes a forwarded request, or queues it until the log has space. On a full disk, the leader rejects requests
-    /// from its own clients, but it cannot reject a forwarded request. It would have to send the error to the learner
-    /// as a transaction, and that transaction also needs log space.
+    /// Processes a forwarded request, or queues it until the log has space.
+    ///
+    /// When the disk is full, the leader rejects requests from its own clients, but forwarded requests stay queued. The
+    /// leader cannot reject them, because a rejection travels to the learner as an error transaction. That transaction
+    /// would need log space too.
     fn handle_forwarded(&mut self, cx: &mut Context<'_>, link: LinkId, mut learner: LearnerRequest) -> Step {
         let is_ready = || !self.is_deciding() || primary::has_room_for_write(cx.core, &learner.as_request());
         if !self.stalled.holds_up(Origin::Learner(link)) && is_ready() {
             return self.process_forwarded(cx, link, &learner);
         }
-        // Check which server owns the session now, before the request is queued. If the session has moved to another
-        // server, the request must fail. A later check could miss the move, because the session may move back while the
-        // request waits. The request would then run after newer requests that the client sent through the other server
-        // (simulator seed 196353).
+        // Check now whether the session has moved to another server, because the request must then fail. Checking only
+        // when the request leaves the queue is too late: the session may have moved back by then. The request would
+        // then run after newer requests that the client sent through the other server (simulator seed 196353).
         if let Some(owner) = cx.core.pipeline().sessions().owner(learner.as_request().session) {
             learner.note_session_owner(owner);
         }
@@ -684,10 +687,9 @@ impl Leading {
     /// Sends the open batch to the log and the learners if the last request was a reconfiguration. Call this after each
     /// request. A reconfiguration must be the last record of its batch, because later records need a different quorum.
     ///
-    /// The leader proposes the new configuration before it has saved that configuration to its own disk. This is a
-    /// known risk if the new configuration needs this server for a quorum. If the save then fails, the members that
-    /// acknowledged the proposal cannot elect a leader. They stay without one until this server has saved the
-    /// configuration.
+    /// There is a known risk here: the leader proposes the new configuration before it has saved it to its own disk.
+    /// Suppose that the new configuration has no quorum without this server, and that the save fails. The members that
+    /// acknowledged the proposal then cannot elect a leader until this server has saved the configuration.
     fn launch_if_reconfigured(&mut self, cx: &mut Context<'_>) {
         let Some(membership) = cx.core.pipeline_mut().take_reconfigured() else { return };
         if let Some(zxid) = cx.core.open().last() {
@@ -728,8 +730,8 @@ impl Leading {
         Ok(())
     }
 
-    /// Steps down once the new configuration is saved and the client that requested the reconfiguration has been
-    /// answered.
+    /// Schedules this leader to step down once it has saved the new configuration. If the response to the `reconfig`
+    /// request is ready by then, the leader sends that response first.
     fn leave_when_saved(&mut self, cx: &mut Context<'_>, step_down: StepDown) -> Step {
         self.leaves = Some(step_down);
         self.finish_reconfiguration_if_saved(cx)
@@ -738,8 +740,9 @@ impl Leading {
     /// Answers the client that requested a reconfiguration, once this server and a quorum of the new configuration have
     /// saved that configuration.
     ///
-    /// A leader that has decided to step down (`leaves`) waits only for its own save, and then steps down. It does not
-    /// wait for the quorum, because the learners have already left or the wait for them has timed out.
+    /// A leader that has decided to step down (`leaves`) waits only until the configuration is on its own disk. It does
+    /// not wait for the quorum. If it is handing over to another leader, its learners have already left, or the wait
+    /// for them has timed out.
     pub(crate) fn finish_reconfiguration_if_saved(&mut self, cx: &mut Context<'_>) -> Step {
         if cx.configurations.is_saving() {
             return Ok(());

@@ -1,5 +1,5 @@
-//! Limits what *strangers* may do on the leader. A stranger is a server that is in no configuration. This module also
-//! checks servers that claim to be members.
+//! Limits what the leader allows *strangers* to do. A stranger is a server that connects to the leader but is not
+//! listed in any configuration of the ensemble. This module also checks servers that claim to be members.
 //!
 //! Servers do not authenticate each other. As in an Apache ensemble without quorum SASL or TLS, the quorum port needs a
 //! firewall. The following rules limit the damage if the port has no firewall.
@@ -14,8 +14,9 @@
 //! - With `zoo.quorum.acceptUnknown`, a stranger is trusted like a member, except that its clients are never super
 //!   users.
 //!
-//! Each request is checked against the committed and the proposed configuration. So these restrictions end when
-//! `reconfig` adds a stranger to the ensemble, and begin when `reconfig` removes a member.
+//! A server can become a member or a stranger while it is connected. For each request, the leader therefore looks up
+//! the sender in the committed and the proposed configuration. The restrictions end when `reconfig` adds a stranger to
+//! the ensemble. They begin when `reconfig` removes a member.
 //!
 //! The leader normally does not check the address from which a member connects. That address may differ from the
 //! member's `server.N` line: behind NAT, in Docker, with Kubernetes service names, or on a multi-homed host. The
@@ -99,8 +100,8 @@ pub(super) fn log_if_stranger(zab: &Leader, links: &Links, link: LinkId) {
     }
 }
 
-/// Whether the leader distrusts everything that this learner reports about its clients. The leader distrusts only
-/// strangers (servers that are in no configuration). With `Strangers::Accepted`, it trusts those too.
+/// Whether the leader must distrust what this learner reports about its clients. This is true for a stranger (a server
+/// that is in no configuration), unless the setting is `Strangers::Accepted`.
 pub(super) fn is_limited(zab: &Leader, cx: &Context<'_>, link: LinkId) -> bool {
     zab.stranger(link).is_some() && cx.strangers() != Strangers::Accepted
 }
@@ -120,8 +121,8 @@ pub(super) fn restrict(zab: &Leader, cx: &Context<'_>, link: LinkId, learner: &m
     let (session, owner, sessions) = (request.session, request.owner, cx.core.pipeline().sessions());
     let may_act = match request.op {
         OpCode::CREATE_SESSION => return is_created_at(cx, server, session) && !sessions.is_live(session),
-        // Allow `sync`, because it uses no session. Dropping it would also block later `sync` requests, because the
-        // learner matches answers to requests by their order.
+        // Allow `sync`, because it uses no session. Dropping one would also disrupt later `sync` requests. The learner
+        // would mistake the next answer for the answer to the dropped request, because it matches them by order.
         OpCode::SYNC => return true,
         OpCode::CLOSE_SESSION => is_created_at(cx, server, session),
         _ => request.identities.iter().all(|id| id.scheme == "ip"),
@@ -150,9 +151,9 @@ pub(super) fn can_take_session(zab: &Leader, cx: &Context<'_>, link: LinkId, ses
     }
 }
 
-/// Whether the session id shows that `server`, a stranger, created the session. The top byte of a session id is the low
-/// byte of its creator's server id. Two server ids can have the same low byte. If `server` shares it with a configured
-/// member, either could be the creator, so the result is false.
+/// Whether the session id proves that `server`, which is in no configuration, created the session. The top byte of a
+/// session id is the low byte of its creator's server id. The id of a configured member may have the same low byte as
+/// `server`. Either of them could then be the creator, so the result is false.
 fn is_created_at(cx: &Context<'_>, server: ServerId, session: SessionId) -> bool {
     let is_of = |server: ServerId| session.0 >> 56 == (server.0 << 56) >> 56;
     let mut members = [Some(cx.configurations.active()), cx.configurations.last_seen()]

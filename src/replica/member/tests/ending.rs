@@ -36,8 +36,9 @@ impl World {
     }
 }
 
-/// The leader must close a session in a single transaction if any learner is an Apache server. That server could become
-/// leader between two steps of a split close. It would then keep the partly closed session alive.
+/// The leader normally closes a session with many ephemerals in several transactions. If any learner is an Apache
+/// server, the leader must use a single transaction instead. Otherwise, the Apache server could become leader between
+/// two of the transactions. It would then keep the partly closed session alive.
 #[test]
 fn a_large_session_close_is_split_into_steps_unless_there_are_apache_learners() {
     for are_apaches in [false, true] {

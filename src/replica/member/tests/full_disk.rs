@@ -69,8 +69,9 @@ fn a_member_stops_abstaining_when_disk_space_is_freed() {
     assert_eq!(world.standings()[1..], [Standing::Leading, Standing::Following]);
 }
 
-/// After a failed snapshot installation, the reopened log reports free space until it tries to allocate some. The
-/// member must keep sitting out elections despite that report.
+/// A member that had no disk space for the leader's snapshot must keep sitting out elections. After the failed
+/// installation, the member reopens its log, and the log reports free space. That report is misleading, because the log
+/// has not yet tried to allocate any.
 #[test]
 fn a_member_without_space_for_a_snapshot_abstains_even_if_its_log_reports_space() {
     let mut world = led();

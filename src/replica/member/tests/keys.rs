@@ -139,9 +139,12 @@ fn a_new_leader_withdraws_the_key_if_its_quorum_needs_a_server_without_key_suppo
     assert!(world.comes(1, session, apaches(session)).is_some());
 }
 
-/// Regression test for seed 246025 of the simulator. Server 1 reconnects without support for session password keys.
-/// Before server 1 can join, the leader must log a transaction that withdraws the key. The leader's disk is full, so it
-/// steps down. Server 1 then helps to elect another leader.
+/// Regression test for seed 246025 of the simulator. The ensemble derives session passwords from a key, and server 1
+/// reconnects without support for such keys. Server 1 can join only after the leader has logged a transaction that
+/// withdraws (deactivates) the key.
+///
+/// The leader cannot log that transaction, because its disk is full. It must therefore step down, so that server 1 can
+/// help to elect another leader.
 #[test]
 fn a_leader_with_a_full_disk_steps_down_for_a_voter_that_waits_for_the_withdrawal() {
     let mut world = World::with_keys(&[1, 2, 3]);

@@ -98,9 +98,9 @@ fn a_reconfig_through_any_server_is_applied_by_all_and_returns_the_configuration
     }
 }
 
-/// Regression test for seed 195039 of the simulator. Before a follower answers a reconfig, it sends a `sync` to learn
-/// from the leader that a quorum has saved the configuration. Each reconfig needs its own confirmation: the one for the
-/// first configuration says nothing about the second.
+/// Regression test for seed 195039 of the simulator. Before a follower answers a reconfig, the leader must confirm that
+/// a quorum has saved the new configuration. The follower requests that confirmation with a `sync`. Each reconfig needs
+/// its own confirmation, because the confirmation of the first says nothing about the second.
 #[test]
 fn a_follower_answers_a_second_reconfig_only_after_its_own_confirmation() {
     let mut world = led();
@@ -147,8 +147,8 @@ fn a_removed_leader_hands_over_to_its_designated_successor_and_follows_it() {
     world.create(2, session, 1, "/a");
 }
 
-/// The removed leader must disconnect its clients, because the other servers will expire their sessions and release
-/// their locks.
+/// A leader that was removed from the ensemble and cannot reach the other servers must disconnect its clients. The
+/// other servers will expire the sessions of these clients and release their locks.
 #[test]
 fn a_removed_and_isolated_leader_stops_serving_clients() {
     let mut world = led();
@@ -233,8 +233,9 @@ fn without_reconfig_enabled_each_server_keeps_its_own_configuration() {
     assert!((1..=3).all(|id| world.membership(id).version == 0 && world.shown(id).ends_with("version=0")));
 }
 
-/// An Apache leader without the fix for ZOOKEEPER-3829 replaces the version of its configuration with the first zxid of
-/// its epoch, regardless of `reconfigEnabled`. A follower must not mistake that new version for a reconfiguration.
+/// A follower must not mistake a mere change of the configuration's version for a reconfiguration. An Apache leader
+/// sets that version to the first zxid of its epoch. Without the fix for ZOOKEEPER-3829, it does so even if
+/// `reconfigEnabled` is off.
 #[test]
 fn a_member_without_reconfig_enabled_accepts_the_epochs_first_zxid_as_config_version() {
     let mut world = World::new();

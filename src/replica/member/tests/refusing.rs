@@ -133,14 +133,15 @@ fn a_member_does_not_follow_an_ensemble_that_lost_its_data() {
 }
 
 /// Server 1 must keep its data even though it loses the election. Servers 2 and 3 have lost their disks and begun a new
-/// history in a later epoch. When all three start together, that later epoch wins the election.
+/// history. When all three start together, server 2 or 3 wins the election, because their epoch is higher than server
+/// 1's.
 #[test]
 fn a_younger_history_does_not_replace_data_by_winning_an_election() {
     let younger = HistoryId::beginning_at(1 << 41, 1);
     let older = HistoryId::beginning_at(1 << 40, 1);
-    // In the last case below, server 1 does not refuse the leader, because its znodes may belong to the leader's
-    // history. Server 1 has no history id, so only the wall-clock times can be compared. The leader's history began at
-    // time 0, and the znodes were created later, at time 7.
+    // In the last case below, server 1 accepts the leader. Server 1 has no history id, so it can only compare
+    // wall-clock times. The leader's history began at time 0, and server 1's znodes were created later, at time 7.
+    // These znodes may therefore belong to the leader's history.
     let cases = [
         (HistoryId::UNKNOWN, younger, true),
         (older, younger, true),

@@ -1,5 +1,5 @@
-//! Sessions that move from one connection to another, tested on every pair of members. Server 3 leads, server 2
-//! follows, and server 1 may be an observer.
+//! Tests sessions that move from one connection to another, for every pair of members. Server 3 is the leader, and
+//! server 2 is a follower. Server 1 is either a follower or an observer.
 
 use super::*;
 use crate::session::password;
@@ -93,8 +93,9 @@ fn closing_a_session_through_its_old_server_closes_its_current_connection() {
 }
 
 /// A session moves to a second server, while its old connection to the first server stays open. The first server must
-/// close that connection as soon as the session ends or moves back. It cannot wait for the next request, because the
-/// client may stay silent for a long time. Meanwhile the client would believe that it still holds its locks.
+/// close that connection as soon as the session ends or moves back. Otherwise the client on that connection could
+/// believe that it still holds its locks. Closing it at the next request would be too late, because the client may stay
+/// silent for a long time.
 #[test]
 fn the_old_connection_is_closed_when_its_session_ends_or_moves_back() {
     for role in ["participant", "observer"] {
@@ -178,9 +179,9 @@ fn time_without_a_lease_does_not_count_against_sessions() {
     world.run(8_500);
     assert!(world.servers[&3].serves_until() < world.now().instant && is_live(&world));
     world.paused.clear();
-    // The session had 3 s left when the lease expired. When the leader regains its lease, it adds the time without a
-    // lease to the session's deadline. It rounds that time down to whole ticks, so less than 3 s may remain. But more
-    // than 1 s must remain.
+    // The session must survive for at least one more second. It had 3 s left when the leader's lease expired. When the
+    // leader regains its lease, it extends the session by the time that it spent without a lease. It rounds this
+    // extension down to whole ticks, so the session may have less than 3 s left.
     world.run(1_000);
     assert!(world.standings()[2] == Standing::Leading && is_live(&world), "the client has time to reconnect");
     world.run(6_000);

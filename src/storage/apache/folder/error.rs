@@ -32,9 +32,9 @@ pub enum ReadError {
     /// sessions no longer exist.
     #[error("the data has {0} TTL znodes, which would be deleted because extendedTypesEnabled is not set")]
     TtlDisabled(usize),
-    /// The data belongs to an ensemble member, and its tree failed every digest check during the replay of the log. So
-    /// there is no earlier state that is known to be correct and could be used instead. The leader would not repair the
-    /// tree either, because it sends only the transactions that the member lacks.
+    /// An ensemble member's tree failed every digest check while its log was replayed. The replay cannot fall back to
+    /// an earlier state, because no state is known to be correct. Joining the ensemble would not repair the tree,
+    /// because the leader sends only the transactions that the member lacks.
     #[error("the tree matches no digest in the log: this member may have diverged from its ensemble")]
     Diverged {
         /// The zxid of the last transaction.

@@ -49,9 +49,9 @@ pub(super) struct Replay {
     pub(super) digests: Digests,
     /// The last zxid before the first gap in the log's zxids.
     pub(super) gap: Option<Zxid>,
-    /// The zxid of a damaged snapshot, if the replay had to start from an older snapshot instead. The replay clears
-    /// this field when it applies the transaction with that zxid. The log is then known to contain the changes that
-    /// were in the damaged snapshot.
+    /// The zxid that the replay must reach to make up for a damaged snapshot. When a snapshot is damaged, the replay
+    /// starts from an older one, and this field holds the damaged snapshot's zxid. The replay clears the field when it
+    /// applies the transaction with that zxid. The log has then supplied all changes that were in the damaged snapshot.
     pub(super) awaited: Option<Zxid>,
     damage: Damage,
     /// Whether the replay has stopped applying records. All further records are dropped.
@@ -64,8 +64,9 @@ pub(super) struct Replay {
 /// A corrupted record that may turn out to be harmless. See [`Replay::suspect`].
 struct Suspect {
     damage: StorageError,
-    /// Whether this is a torn write: an incomplete record at the end of its file. That is normal if the server was
-    /// killed while writing. The log may then continue in a new epoch, in a later file.
+    /// Whether the record is a torn write, meaning that its file ends before the record is complete. This is normal if
+    /// the server was killed while writing. After a torn write, replay also accepts a later log file that starts a new
+    /// epoch.
     is_torn: bool,
 }
 
@@ -146,8 +147,9 @@ impl Replay {
                 Next::Damaged { offset, what, next } => {
                     let damage = StorageError::damaged(&name, offset, what);
                     if next.is_some_and(|next| next > HEADER_LEN as u64) && lowest > self.last() {
-                        // Replay needs this corrupted record, so do not skip it. It is also unsafe to continue at what
-                        // looks like the next record. Those bytes could be client data inside the corrupted record.
+                        // Do not skip this corrupted record, because the replay needs its transaction. Continuing with
+                        // the next record would also be unsafe. The bytes that look like the next record could be
+                        // client data inside the corrupted one.
                         self.damaged(damage)?;
                     } else {
                         self.suspect = Some(Suspect { damage, is_torn: false });
@@ -211,8 +213,8 @@ impl Replay {
         if !follows {
             self.doubts.push(format!("{name}: the transactions between {last} and {zxid} are missing"));
             if self.damage == Damage::StopBefore {
-                // Stop before the gap. The leader sends only the transactions after our last zxid, so it would never
-                // fill a gap before that zxid.
+                // Stop before the gap, so that the leader sends the missing transactions. The leader sends only what
+                // follows our last zxid. If the replay continued past the gap, the gap would never be filled.
                 self.is_cut = true;
                 self.dropped += 1;
                 return Ok(zxid);

@@ -71,8 +71,8 @@ fn exported(disk: &mut SimDisk) -> (Exported, BTreeMap<String, Vec<u8>>) {
     (exported, files)
 }
 
-/// Exports the test data and returns the files. Removes the log's first record, which has the same zxid as the
-/// snapshot, so that the log begins after the snapshot.
+/// Exports the test data to Apache's format and returns the files. The exported log starts with a record that has the
+/// same zxid as the snapshot. This function removes that record, so that the log begins after the snapshot.
 fn apache_files() -> BTreeMap<String, Vec<u8>> {
     let (_, mut files) = exported(&mut ours());
     let mut log = files.remove("log.5").expect("it is there");
@@ -168,9 +168,10 @@ fn a_damaged_snapshot_is_refused_and_a_missing_one_too() {
         assert!(found.is_err(), "byte {place} of {len}");
         let mut cut = files.clone();
         cut.get_mut("snapshot.5").expect("it is there").truncate(place);
-        // The digest trailer is optional, so a file that is cut inside it is still valid. The exception is a cut that
-        // leaves exactly 21 bytes of it. That is the length of the other optional trailer, which holds the last zxid.
-        // The reader mistakes the bytes for that trailer and rejects the file.
+        // A file that is cut inside its digest trailer is still valid, because that trailer is optional. The only
+        // exception is a cut that leaves exactly 21 bytes of the digest trailer. A snapshot can also end with a zxid
+        // trailer, which is 21 bytes long. The reader mistakes the remaining bytes for a zxid trailer and rejects the
+        // file.
         let is_whole = place >= len - DIGEST_PART_LEN && place != len - DIGEST_PART_LEN + 21;
         assert_eq!(read_files(&cut, Damage::Refuse).is_ok(), is_whole, "cut at {place} of {len}");
     }

@@ -199,9 +199,9 @@ fn a_snapshot_pauses_between_slices_while_clients_write() {
     }
 }
 
-/// The log core releases a snapshot's version of the tree before it verifies the snapshot file. As long as that version
-/// is held, the old data that clients overwrite cannot be freed. Verification may take as long as writing the file, so
-/// an early release saves memory.
+/// To save memory, the log core releases a snapshot's tree version before it verifies the snapshot file. While the core
+/// holds that version, the server cannot free old data that clients have since overwritten. Verification may take as
+/// long as writing the file, so holding the version would keep that data much longer.
 #[test]
 fn a_snapshot_releases_its_tree_version_before_verification() {
     struct Held {
@@ -236,9 +236,9 @@ fn a_snapshot_releases_its_tree_version_before_verification() {
     assert!(checked > 0, "the snapshot was not read back: {:?}", rig.disk.history());
 }
 
-/// Background work must run between log frames, even if the log core is never idle. In this test, the disk blocks
-/// during durable writes, so a frame is already written when `submit` returns. Under load, the next batch is queued by
-/// then. The log core therefore never waits for a write to complete.
+/// Background work must run between log frames, even if the log core is never idle. This test keeps the core busy in
+/// two ways. First, durable writes block, so a frame is already written when `submit` returns. Second, the next batch
+/// is always queued at once. The core therefore never has a pause in which it waits for a write.
 #[test]
 fn background_work_progresses_under_constant_load_with_blocking_writes() {
     let mut rig = Rig::new(Options { segment_len: 8 << 20, ..options() });

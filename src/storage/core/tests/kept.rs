@@ -1,6 +1,6 @@
-//! These tests check that the log can be read for learners while it is being written, and that it retains the segments
-//! that learners need. They also cover a leader's snapshot from an unrelated history: the files that it replaces must
-//! be kept.
+//! Tests of the files that the log core must keep. Learners may need old segments, so the log must retain them and stay
+//! readable while it grows. A leader's snapshot from an unrelated history replaces the local state, and the files of
+//! that old state must be kept too.
 
 use super::*;
 use crate::storage::log::read_between;

@@ -93,9 +93,9 @@ fn a_server_shuts_down_cleanly_while_a_frame_waits_for_disk_space() {
     check_images(&rig);
 }
 
-/// When a write needs disk space, the log core deletes two kinds of files that it normally keeps. The first kind holds
-/// the old state, which a leader's snapshot has replaced. The second kind is old log segments that other servers may
-/// still need.
+/// When the disk is too full for a write, the log core deletes files that it would normally keep. These include the
+/// files of an old state that a leader's snapshot has replaced. They also include old log segments that other servers
+/// may still need.
 #[test]
 fn kept_files_are_removed_while_a_frame_waits_for_disk_space() {
     let mut rig = Rig::new(Options { snapshots_retained: 1, ..options() });

@@ -3,8 +3,8 @@
 
 use super::*;
 
-/// Generates random items, each with random child names. Returns their paths in random order, and a model with the
-/// expected contents of the map.
+/// Generates random entries for a map. Each entry has a path, a value and a set of child names. Returns the paths in
+/// random order, and a model that holds the entries.
 fn some_items(random: &mut Random, keys: u64) -> (Vec<String>, Model) {
     let mut model = Model::new();
     for _ in 0..keys {
@@ -65,7 +65,8 @@ fn build<const HASH: u8>(
     map
 }
 
-/// Collects the keys of each bucket in trie order. A leaf outside any bucket forms a set of its own.
+/// Walks the trie in order, and appends one set of keys to `all` for each bucket. For a leaf that is not in a bucket,
+/// it appends a set with only that leaf's key.
 fn buckets<E: Entry>(slot: Slot, key: &impl Fn(&E) -> String, all: &mut Vec<BTreeSet<String>>) {
     // SAFETY: the test's map is alive and not edited meanwhile.
     let entry = |slot: Slot| unsafe { &(*slot.as_leaf::<E>().as_ptr()).entry };

@@ -1,6 +1,6 @@
-//! Tests of iterators that release the parts of a map that they have already visited. During the iteration, the writer
-//! edits the map, creates versions, rewinds to earlier versions and frees nodes. Test builds overwrite freed memory, so
-//! a use after free causes a wrong checksum.
+//! An iterator can release the parts of a map that it has already visited. These tests check that this causes no use
+//! after free. While the iterator runs, the writer edits the map, creates versions, rewinds to earlier versions and
+//! frees nodes. Test builds overwrite freed memory, so a use after free shows up as a wrong checksum.
 
 use super::*;
 

@@ -162,9 +162,9 @@ fn a_catching_up_learner_may_only_send_pings() {
     assert_eq!(leader.log_needed(), None);
 }
 
-/// The leader must not queue new proposals and commits for a joining non-member until that server acknowledges
-/// NEWLEADER. Having sent the snapshot does not prove that the server is reading. A small snapshot fits into the
-/// kernel's buffers, so sending it succeeds even if the server reads nothing.
+/// A joining non-member must acknowledge NEWLEADER before the leader queues new proposals and commits for it. The
+/// leader needs this proof that the server reads from its connection. A successfully sent snapshot is no proof: a small
+/// one fits into the kernel's buffers even if the server reads nothing.
 #[test]
 fn a_joining_server_is_sent_nothing_between_new_leader_and_its_ack() {
     let (mut leader, mut history) = (established(), short_history());

@@ -121,9 +121,11 @@ fn a_voter_that_connects_as_an_observer_does_not_count() {
     assert_eq!(leader.phase(), LeaderPhase::CollectingEpochs);
 }
 
-/// The leader must choose an epoch above the one in the configuration's version, which is a zxid. This matters when an
-/// operator wipes the data but keeps the configuration files. The version then still holds a high epoch from before the
-/// wipe. With a lower epoch, every new configuration would look older than the existing one, and would be ignored.
+/// A configuration's version is a zxid, so it contains an epoch. The leader must choose a higher epoch than that one.
+///
+/// This matters when an operator wipes the data but keeps the configuration files. The version in those files still has
+/// the high epoch from before the wipe. If the leader chose a lower epoch, every new configuration would look older
+/// than the existing one and be ignored.
 #[test]
 fn the_new_epoch_exceeds_the_epoch_of_the_newest_configuration() {
     for (version, epoch) in [("900000003", 10), ("300000003", 5), ("7ffffffd00000000", 5), ("-5", 5)] {
@@ -270,8 +272,9 @@ fn a_reconfiguration_is_saved_when_a_quorum_has_answered_a_later_ping() {
     assert_eq!(pong(&mut leader, B), [], "Saved is reported only once");
 }
 
-/// The leader counts the servers that have saved a new configuration. It must not count itself until it has finished
-/// writing its own configuration files. Seed 1482 of the simulator found this bug.
+/// A learner sends `sync` to learn whether a quorum has saved a new configuration. The leader is part of that quorum,
+/// so it must finish writing its own configuration files before it answers. Seed 1482 of the simulator found a bug
+/// here.
 #[test]
 fn a_learner_that_asks_whether_a_reconfiguration_is_saved_waits_for_the_leaders_own_files() {
     let mut leader = leading();

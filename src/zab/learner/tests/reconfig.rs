@@ -34,8 +34,8 @@ fn a_configuration_is_seen_before_it_is_logged_and_activated_on_commit() {
     let data = Bytes::from([&to_lead(3)[..], &record].concat());
     let caused = feed(&mut learner, [QuorumPacket::with_data(PacketType::INFORMANDACTIVATE, zxid(5, 1), data)]);
     assert_eq!(caused, [seen.clone(), logged.clone(), LearnerAction::Commit(zxid(5, 1)), activated]);
-    // A plain COMMIT does not activate the configuration. If a newer configuration has already superseded this one, the
-    // leader sends COMMIT instead of COMMITANDACTIVATE.
+    // A plain COMMIT does not activate the configuration. The leader sends it instead of COMMITANDACTIVATE when a newer
+    // configuration has already replaced this one.
     let mut learner = in_diff(false);
     let caused = feed(&mut learner, [proposal, commit(zxid(5, 1))]);
     assert_eq!(caused, [seen, logged, LearnerAction::Commit(zxid(5, 1))]);
@@ -69,8 +69,8 @@ fn uptodate_activates_the_new_leader_configuration_before_later_ones() {
     );
 }
 
-/// An Apache leader's NEWLEADER can carry an uncommitted configuration that the leader proposed in its current term.
-/// Simulator seed 1319 found this case with a simulated leader that sent such a NEWLEADER.
+/// UPTODATE must not activate a configuration that is still uncommitted. An Apache leader can send such a configuration
+/// in NEWLEADER if it has proposed a reconfiguration in its current term. Simulator seed 1319 found this case.
 #[test]
 fn uptodate_does_not_activate_an_uncommitted_new_leader_configuration() {
     let (record, text) = reconfiguration(zxid(5, 2));

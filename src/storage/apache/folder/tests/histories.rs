@@ -31,8 +31,8 @@ impl History {
         history
     }
 
-    /// Writes the current tree as the file `snapshot.<name>`. If the zxid `name` is before the last transaction, the
-    /// snapshot is fuzzy: it contains later changes.
+    /// Writes the current tree as the file `snapshot.<name>`, where `name` is a zxid. To get a fuzzy snapshot, pass a
+    /// zxid older than the last transaction. The file then contains changes that are newer than its name says.
     fn snapshot(&mut self, name: Zxid) -> &mut Self {
         let file = self.files.entry(format!("snapshot.{:x}", name.0)).or_default();
         write_snapshot(file, self.tree.create_version(), Vec::new()).expect("written");
