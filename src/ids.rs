@@ -109,7 +109,7 @@ impl HistoryId {
         Self(Self::BEGINNING_TAG << 56 | time << Self::RANDOM_BITS | random & ((1 << Self::RANDOM_BITS) - 1))
     }
 
-    /// An id for a history that already has data.
+    /// Creates an id from `random`, for a history that already has data but no id yet.
     pub const fn of_existing_data(random: u64) -> Self {
         // Set the lowest bit, so the id is never `UNKNOWN`. Clear the highest, so it never starts with `BEGINNING_TAG`.
         Self(random >> 1 | 1)

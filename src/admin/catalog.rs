@@ -24,7 +24,7 @@ pub(super) struct Metric<'a> {
     pub(super) values: Vec<(Option<String>, Value<'a>)>,
 }
 
-/// How Apache's server registers a metric with its provider.
+/// The type of a metric. It matches the type that Apache's server gives to the same metric.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Gauge,
@@ -38,7 +38,7 @@ pub(super) enum Value<'a> {
     Fraction(u64, u64),
     /// Apache's basic summary, and a divisor that converts its values to the reported unit.
     Summary(&'a Distribution, u64),
-    /// Apache's advanced summary, which has percentiles.
+    /// A latency histogram. It is reported with percentiles, in the form that Apache calls an "advanced" summary.
     Latency(&'a Histogram),
 }
 
@@ -60,7 +60,8 @@ impl<'a> Metric<'a> {
     }
 }
 
-/// The gauges that exist only while the server has a role (`ZooKeeperServer.registerMetrics` and its subclasses).
+/// The gauges that are reported only while the server has a role, and not during startup or an election. Apache
+/// registers them in `ZooKeeperServer.registerMetrics` and its subclasses.
 pub(super) fn of_role(status: &Status) -> Vec<Metric<'_>> {
     let (server, monitor) = (&status.server, &status.monitor);
     // Before the first response the sizes are -1, as in `BufferStats`.
@@ -125,7 +126,7 @@ fn of_leader<'a>(leader: &LeaderStatus) -> [Metric<'a>; 9] {
     ]
 }
 
-/// The metrics that exist as long as the process runs (`ServerMetrics`).
+/// The metrics that are always reported, whatever the server's role (Apache's `ServerMetrics`).
 pub(super) fn of_process(status: &Status) -> Vec<Metric<'_>> {
     let ensemble = status.ensemble.as_ref();
     // Only the leader decides commits, so `commit_count` is zero on all other servers.

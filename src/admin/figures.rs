@@ -178,11 +178,11 @@ names! {
     Latency {
         /// The time from the arrival of a read request until its response.
         Read = "readlatency",
-        /// A write, from its arrival to its answer.
+        /// The time from the arrival of a write request until its response.
         Update = "updatelatency",
         /// The time from a transaction's creation until a follower has received its proposal ([`Milestone::Proposed`]).
         Proposed = Milestone::Proposed.name(),
-        /// From a transaction's creation until this leader or follower has written it to its log
+        /// The time from a transaction's creation until this leader or follower has written it to its log
         /// ([`Milestone::Acknowledged`]).
         Acknowledged = Milestone::Acknowledged.name(),
         /// The time from a transaction's creation until the leader knows that a quorum has acknowledged it
@@ -214,7 +214,8 @@ names! {
         CloseSessionPrep = "close_session_prep_time",
         /// The time that a read waits for earlier writes of its session.
         ReadCommitProc = "read_commitproc_time_ms",
-        /// The same values as `Update`, on ensemble members.
+        /// The time from the arrival of a write request until its response. This metric has the same values as
+        /// `Update`, but only ensemble members report it.
         WriteCommitProc = "write_commitproc_time_ms",
         /// The time that this server takes to commit a write and make it visible, if the client sent the write to
         /// another server. The value is an approximation: it is the duration of the replica's whole loop iteration that
@@ -224,7 +225,7 @@ names! {
 }
 
 impl Latency {
-    /// The latency metric of a milestone.
+    /// Returns the metric for the time from a transaction's creation until it reaches `milestone`.
     pub const fn of(milestone: Milestone) -> Self {
         match milestone {
             Milestone::Proposed => Self::Proposed,
@@ -278,7 +279,7 @@ impl Figures {
         self.measures[measure as usize].get_or_insert_default().record_n(value, count);
     }
 
-    /// Merges recorded values into a summary.
+    /// Merges `values` into the distribution of the metric `measure`.
     pub fn add_values(&mut self, measure: Measure, values: &Distribution) {
         self.measures[measure as usize].get_or_insert_default().merge(values);
     }
@@ -314,7 +315,7 @@ impl Figures {
         }
     }
 
-    /// Resets all values (`srst`). A metric that was reported before the reset is still reported afterwards.
+    /// Resets all values (`srst`). The metrics stay declared, so none of them disappears from the reports.
     pub fn reset(&mut self) {
         self.counters.iter_mut().flatten().for_each(|count| *count = 0);
         self.measures.iter_mut().flatten().for_each(|values| *values = Distribution::default());

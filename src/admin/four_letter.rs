@@ -71,7 +71,7 @@ pub const WORDS: [Word; 19] = [
     Word::TelnetClose,
 ];
 
-/// How many bytes of argument follow [`Word::Stmk`]: a big-endian 64-bit mask.
+/// The length in bytes of the argument that follows [`Word::Stmk`]. The argument is a big-endian 64-bit mask.
 pub const STMK_ARGUMENT_LEN: usize = 8;
 
 impl Word {
@@ -105,7 +105,7 @@ impl Word {
         }
     }
 
-    /// The command's name in the whitelist.
+    /// The command's name, as it is written in `4lw.commands.whitelist`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Conf => "conf",

@@ -1,4 +1,5 @@
-//! A server's health: the body of `/health/live` and `/health/ready`, and a row of `zoo-server status`.
+//! Describes a server's health. The description is the response body of `/health/live` and `/health/ready`. `zoo-server
+//! status` shows it as one row.
 
 use serde_json::{Value, json};
 

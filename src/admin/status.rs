@@ -367,7 +367,8 @@ impl MonitorStatus {
         (self.figures, self.keyed, self.operations, self.stages) = (figures, keyed, operations, stages);
     }
 
-    /// Makes the counters, summaries and latencies cover the time since startup, not since the last `srst`.
+    /// Adds back the values that `srst` has reset. The counters, summaries and latencies then cover the whole time
+    /// since startup.
     pub fn undo_resets(&mut self) {
         let Some(earlier) = self.before_reset.take() else { return };
         let mut recorded = Recorded {

@@ -55,7 +55,8 @@ type Places = HashMap<Identifier, Place>;
 
 struct Place {
     level: Level,
-    /// For each address or server id: the number of logged lines that count against [`LINES_MAX`].
+    /// How many lines this call site has logged about each address or server id. Once a count reaches [`LINES_MAX`],
+    /// further lines about that address or id are suppressed. Every count drops by one at the end of each period.
     logged: HashMap<Subject, u32>,
     /// Lines that were not logged in this period.
     dropped: u64,
@@ -63,7 +64,7 @@ struct Place {
     message: String,
 }
 
-/// The lines of one call site that were suppressed in a period.
+/// A summary of the log lines that were suppressed during one period. Each call site has its own summary.
 #[derive(Debug, PartialEq, Eq)]
 struct Summary {
     level: Level,

@@ -47,7 +47,8 @@ pub(super) fn banner(
         Some(secure) if secure == address => format!("{} with TLS", place(secure)),
         Some(secure) => format!("{}; with TLS {}", place(address), place(secure)),
     };
-    // The file names are placeholders, because the server cannot know the client's files.
+    // These options go into the example shell command that is printed below. `CA.pem` and `CLIENT.pem` are
+    // placeholders, because the server does not know the names of the client's files.
     let tls = if secure == Some(address) { "--cacert CA.pem --cert CLIENT.pem " } else { "" };
     let cached = if is_direct { "" } else { " (through the page cache: the file system refuses O_DIRECT)" };
     format!(

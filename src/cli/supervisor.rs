@@ -51,7 +51,8 @@ impl Supervisor {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Registers a server that has started. Stops it if a signal has arrived during its start.
+    /// Registers a server that has finished starting. If a shutdown was requested in the meantime, this call stops the
+    /// server.
     pub(super) fn supervise(&self, server: &Server) {
         let mut state = self.state();
         state.stop = Some(Box::new(server.stopper()));

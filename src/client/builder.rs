@@ -103,7 +103,8 @@ impl Builder {
         self
     }
 
-    /// Adds an identity, for example the scheme `digest` with `user:password`.
+    /// Adds credentials with which the client authenticates. For example, the scheme `digest` takes credentials of the
+    /// form `user:password`.
     pub fn auth(mut self, scheme: &str, credentials: &[u8]) -> Self {
         self.identities.push(Identity { scheme: scheme.to_owned(), credentials: credentials.to_vec() });
         self

@@ -265,7 +265,8 @@ fn handle_response(shared: &Shared, header: &ReplyHeader, body: &[u8]) -> io::Re
     Ok(())
 }
 
-/// The first frames on a new connection: identities, watches, then queued requests.
+/// Returns the frames to send first on a new connection. They contain the client's identities, then its watches, and
+/// then the queued requests.
 fn take_first_frames(state: &mut State) -> Vec<u8> {
     let mut out = Vec::new();
     // Auth responses are matched to the callers in `pending_auths` in order. On a new connection, the client first

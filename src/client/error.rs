@@ -37,7 +37,8 @@ impl Error {
         &self.kind
     }
 
-    /// The ZooKeeper error code, for server and connection errors.
+    /// Returns the ZooKeeper error code if the error comes from the server or from the connection. Returns `None` for
+    /// all other errors.
     pub const fn code(&self) -> Option<ErrorCode> {
         match self.kind {
             ErrorKind::Code(code) => Some(code),

@@ -34,7 +34,7 @@ pub enum ConnectionState {
     Connecting,
     /// Connected to a server that is standalone or part of a quorum.
     Connected,
-    /// Connected to a server without a quorum.
+    /// Connected to a server that has no quorum and therefore serves only reads.
     ConnectedReadOnly,
     /// The session expired while the client was disconnected. This state is final.
     Expired,

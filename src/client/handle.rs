@@ -118,7 +118,8 @@ impl Client {
         self.stop_thread();
     }
 
-    /// Joins the background thread, unless it is in a connection attempt, which cannot be interrupted.
+    /// Tells the background thread to stop, and waits for it to exit. Does not wait if the thread is connecting,
+    /// because a connection attempt cannot be interrupted.
     fn stop_thread(&self) {
         self.shared.end(ConnectionState::Closed);
         let is_dialing = matches!(self.shared.state().activity, Activity::Dialing);

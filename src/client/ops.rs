@@ -160,7 +160,8 @@ impl Client {
         })
     }
 
-    /// Like [`exists`](Self::exists), and watches for the znode's creation, next data change or deletion.
+    /// Like [`exists`](Self::exists), but also sets a watch. It fires when the znode is created, its data changes or it
+    /// is deleted.
     pub fn exists_and_watch(&self, path: &str) -> Result<(Option<Stat>, Watch), Error> {
         self.on_path("exists", path, |at| {
             let (new, watch) = NewWatch::new(WatchKind::Exist, at.clone());

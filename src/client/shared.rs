@@ -28,7 +28,7 @@ use crate::wire::request::AuthRequest;
 
 type Listener = Arc<dyn Fn(&Event) + Send + Sync>;
 
-/// The methods of [`Builder`](super::Builder) describe these fields.
+/// The client's options. Each field is documented at the [`Builder`](super::Builder) method that sets it.
 #[derive(Clone)]
 pub(super) struct Options {
     pub(super) session_timeout: Duration,

@@ -21,7 +21,7 @@ const READ_LEN: usize = 32 << 10;
 pub(super) struct Stream {
     socket: Arc<TcpStream>,
     tls: Option<Arc<Mutex<Session>>>,
-    /// `opened` holds decrypted bytes. `read` is the number of them that the caller has already read.
+    /// Decrypted bytes. The caller has already consumed `opened[..read]`.
     opened: Vec<u8>,
     read: usize,
 }

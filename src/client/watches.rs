@@ -23,7 +23,7 @@ const SET_WATCHES_LEN_MAX: usize = 128 << 10;
 pub enum AddWatchMode {
     /// Watches one znode and its list of children.
     Persistent = 0,
-    /// A znode and all its descendants.
+    /// Watches a znode and all its descendants.
     PersistentRecursive = 1,
 }
 

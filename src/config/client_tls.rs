@@ -37,7 +37,7 @@ pub struct ClientSource<'a> {
     pub settings: &'a [(String, String)],
 }
 
-/// Builds the client's TLS connector. Returns `None` without `client.secure=true`.
+/// Builds the client's TLS connector. Returns `None` unless `client.secure` is set to `true`.
 ///
 /// # Errors
 /// If a file cannot be read or used.

@@ -53,12 +53,13 @@ pub const SPIN_US_MAX: u32 = 10_000;
 pub struct Machine {
     /// The cores this process may run on, ascending, at least one.
     pub cores: Vec<usize>,
-    /// Returns the core that handles the interrupts of a folder's disk, if there is exactly one.
+    /// Returns the core that handles the interrupts of the disk that holds the given folder. Returns `None` unless
+    /// exactly one core handles them.
     pub core_of_disk: fn(&Path) -> Option<usize>,
 }
 
 impl Machine {
-    /// A machine with these cores, on which no single core handles all interrupts of a disk.
+    /// Creates a machine that has `cores`. Its disks are not tied to any core, so `core_of_disk` always returns `None`.
     pub fn with_cores(cores: impl Into<Vec<usize>>) -> Self {
         Self { cores: cores.into(), core_of_disk: |_| None }
     }
@@ -150,7 +151,7 @@ impl Cores {
             || settings.shard_cores.is_some()
             || settings.shards.is_some_and(|shards| shards > 1);
         if let ([first, second], false) = (&preferred[..], is_said) {
-            // The log gets one core, and all other threads share the other.
+            // The log thread gets one of the two cores. The shard and the replica share the second core.
             let log = settings.log.map_or(Ok(*first), |core| check("zoo.log.core", core))?;
             let other = if log == *first { *second } else { *first };
             return Ok(Self { shards: vec![other], replica: other, log, spin_us: settings.spin_us.unwrap_or(0) });

@@ -14,10 +14,10 @@ use crate::storage::snapshot::format::{installed_zxid, snapshot_zxid};
 /// The folder of our files, in `dataDir` and `dataLogDir`.
 pub const FOLDER: &str = "zoo-1";
 
-/// The folder of Apache's files, in `dataDir` and `dataLogDir`.
+/// The name of the subfolder in which Apache keeps its files, in both `dataDir` and `dataLogDir`.
 pub const APACHE_FOLDER: &str = "version-2";
 
-/// Marker file with which the operator declares an empty server to be new.
+/// Marker file that the operator creates to confirm that the server may start although its data is missing.
 const INITIALIZE: &str = "initialize";
 
 /// Marker file next to the snapshots. It records that a log exists, possibly in another folder.
@@ -270,7 +270,8 @@ mod tests {
             .expect("dataLogDir is new: misplaced segments are reported later, when the disk is opened");
     }
 
-    /// A joining member is killed while it installs the leader's snapshot.
+    /// A new member may be killed while it installs the leader's snapshot, before its log has any record. The next
+    /// start must not mistake this state for a lost log.
     #[test]
     fn interrupted_snapshot_install_is_not_treated_as_a_lost_log() {
         let (data, log) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());

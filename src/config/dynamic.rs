@@ -12,7 +12,7 @@
 //! and the other membership lines. It also removes the client port if this server's `server.N` line includes a client
 //! address.
 //!
-//! All other lines stay. Apache drops the comments, but this server keeps them.
+//! The rewrite keeps all other lines. That includes the comments, which Apache would drop.
 //!
 //! Each file is written under a temporary name, synced and renamed. The corresponding code in Apache is
 //! `QuorumPeerConfig.writeDynamicConfig`, `editStaticConfig` and `backupOldConfig`.
@@ -294,7 +294,8 @@ impl ConfigStore for DynamicFiles {
     }
 }
 
-/// Makes zoo.cfg point to this dynamic file. `own` is this server's line in the dynamic file.
+/// Edits zoo.cfg so that it names `dynamic` as its dynamic configuration file. `own` is this server's `server.N` line
+/// in `dynamic`.
 fn point_to(static_file: &Path, dynamic: &Path, own: Option<&Member>) -> Result<(), String> {
     let erase = Erase {
         client: own.is_some_and(|own| own.client.is_some()),

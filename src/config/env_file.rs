@@ -128,7 +128,7 @@ impl Reader<'_> {
         self.rest.chars().next()
     }
 
-    /// Returns the line number of the next command, or `None` at the end of the script.
+    /// Skips to the next command and returns its line number. Returns `None` at the end of the script.
     fn skip_to_command(&mut self) -> Option<usize> {
         loop {
             match self.peek()? {

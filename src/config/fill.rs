@@ -24,7 +24,8 @@ const BACKUP_FOLDER: &str = "admin-snapshot";
 /// depend on `myid`.
 const STANDALONE_SESSION_SERVER_ID: ServerId = ServerId(1);
 
-/// How long shutdown waits before it drops connections. SIGTERM must stop the server within a second.
+/// How long shutdown waits before it drops the remaining connections. The wait is short, because the server must stop
+/// within a second of SIGTERM.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Default limit of concurrent TLS handshakes. Apache's server has no limit by default. This server has one, because
@@ -139,7 +140,8 @@ impl Config {
             snapshot: self.http.snapshot,
             restore: self.http.restore,
             interval: self.http.rate_limit_interval,
-            // The admin port verifies certificates itself, even if the client port has no TLS.
+            // Always enable the `x509` scheme for admin commands. The admin port verifies client certificates itself,
+            // so it does not need TLS on the client port.
             auth: pipeline::auth::Options { x509: true, ..self.auth_options() },
             audit: None,
             backup_folder: self.storage.data_dir.join(BACKUP_FOLDER),

@@ -74,7 +74,7 @@ const PROTECTIONS: &[(&str, &str)] =
 /// Prefixes of the properties that configure Apache's loggers. This server ignores them, except for `AUDIT_FILE`.
 const LOGGERS: &[&str] = &["auditlog.", "console.", "log.", "root.logger", "tracelog."];
 
-/// The properties of Apache's loggers that set the path of the audit log.
+/// The logging properties with which Apache's server sets the path of its audit log.
 const AUDIT_FILE: &[&str] = &["auditlog.file", "log.dir"];
 
 /// JVM flags that enable monitoring. They have no effect, because this server runs without a Java virtual machine.

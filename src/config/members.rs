@@ -29,7 +29,8 @@ pub(super) struct MemberLines {
     is_said_elsewhere: bool,
 }
 
-/// This server's entry in its newest configuration.
+/// This server's own `server.N` entry. It normally comes from the committed configuration. If it is missing there, it
+/// comes from the proposed configuration or from a comment in the dynamic file.
 #[derive(Clone, Debug)]
 pub(super) struct Own {
     pub(super) member: Member,

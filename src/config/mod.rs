@@ -15,7 +15,8 @@
 //!
 //! There are three deliberate differences from Apache's server:
 //!
-//! - Old snapshots are purged unless `autopurge.purgeInterval` disables purging.
+//! - This server purges old snapshots by default, whereas Apache keeps them. Set `autopurge.purgeInterval=0` to turn
+//!   purging off.
 //! - `jute.maxbuffer`, `readonlymode.enabled` and `znode.container.*` also work in the file, with or without the
 //!   `zookeeper.` prefix. Apache reads them only as Java system properties.
 //! - If a setting requires clients to authenticate and this server cannot enforce it, the server refuses to start.

@@ -10,7 +10,7 @@ use super::error::Location;
 pub enum NoticeKind {
     /// The key requests protection (encryption, authentication, auditing) that this server does not provide.
     Unprotected,
-    /// The value was unusable and has been replaced, as in Apache's server.
+    /// The value was unusable, so the server uses another value instead. Apache's server does the same.
     Adjusted,
     /// The key takes effect, but not exactly as in Apache's server.
     Different,

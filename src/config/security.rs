@@ -61,7 +61,8 @@ pub struct TlsConfig {
 /// The server's section in the JAAS file, unless `sasl.serverconfig` sets another.
 const SECTION_DEFAULT: &str = "Server";
 
-/// Prefix of the digest module's options that define users.
+/// In the JAAS file, an option of the digest login module defines a user if it has this prefix. An example is
+/// `user_bob="secret"`.
 const USER_PREFIX: &str = "user_";
 
 /// Apache's authentication providers, by simple class name.
@@ -144,7 +145,8 @@ fn sasl_users(settings: &mut Settings) -> Result<Option<Users>, ConfigError> {
         return Ok(None);
     };
     let name = section.as_ref().map_or(SECTION_DEFAULT, |section| &section.value);
-    // Java also accepts a URL, and a leading `=` that means "only this file".
+    // Java allows this setting to be a `file:` URL instead of a path. It also allows a leading `=`, which means "use
+    // only this file". Strip both prefixes.
     let path = file.value.trim_start_matches('=');
     let path = PathBuf::from(path.strip_prefix("file://").or_else(|| path.strip_prefix("file:")).unwrap_or(path));
     let bytes = fs::read(&path).map_err(|error| {
@@ -212,7 +214,8 @@ impl StoreSettings {
         Self::read(settings, keys)
     }
 
-    /// Reads the `ssl.quorum.keyStore.*` settings. Despite its name, this key store is used by the admin port.
+    /// Reads the `ssl.quorum.keyStore.*` settings. The admin port uses this key store, even though the names of the
+    /// settings say `quorum`.
     pub(super) fn quorum_keys(settings: &mut Settings) -> Self {
         let keys = [
             "ssl.quorum.keyStore.location",

@@ -38,7 +38,7 @@ pub(super) struct Settings {
     read: BTreeSet<&'static str>,
 }
 
-/// The name under which a key is looked up.
+/// Returns `key` without its optional prefix `zookeeper.`. Settings are stored and looked up under this name.
 pub(super) fn canonical(key: &str) -> &str {
     key.strip_prefix("zookeeper.").unwrap_or(key)
 }

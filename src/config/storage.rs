@@ -23,7 +23,8 @@ pub struct StorageConfig {
     pub sync_warning_ms: u64,
     /// `snapCount`: transactions between snapshots.
     pub snap_count: u32,
-    /// `snapSizeLimitInKb`, in bytes: the amount of log written between snapshots. `None` means no limit.
+    /// How many bytes may be written to the log between two snapshots. The value is converted from `snapSizeLimitInKb`.
+    /// `None` means no limit.
     pub snap_log_bytes: Option<u64>,
     /// The size of a log segment in bytes: `preAllocSize`, capped at `txnLogSizeLimitInKb`.
     pub segment_bytes: u64,
@@ -47,7 +48,8 @@ pub struct Autopurge {
 pub enum PurgeWhen {
     /// After each completed snapshot. This is the default.
     AfterSnapshot,
-    /// `autopurge.purgeInterval` in milliseconds. The server currently treats this like `AfterSnapshot`.
+    /// The value of `autopurge.purgeInterval`, converted to milliseconds. The server currently ignores this interval
+    /// and purges after each snapshot.
     EveryMs(u64),
     /// Never (`autopurge.purgeInterval=0`).
     Never,

@@ -7,7 +7,8 @@
 //!   round.
 //! - A round ends in one of two ways. Either a quorum supports the proposal and no better vote arrives within
 //!   `finalizeWait`, or a quorum already has a leader and that leader's own notification has the state `Leading`.
-//! - A server that has a leader answers looking servers, and joins no election until [`Election::start`].
+//! - A server that has a leader still replies to the votes of looking servers. It does not take part in another
+//!   election until the caller calls [`Election::start`].
 //!
 //! Memory is bounded. Each table of votes has one entry per voter. At most one message per peer is queued: a newer
 //! message replaces the older one, as in `QuorumCnxManager`. If [`SENDS_MAX`] messages are queued in total, the oldest
@@ -63,7 +64,7 @@ pub struct Options {
     pub my_id: ServerId,
     /// The committed configuration.
     pub membership: Arc<Membership>,
-    /// The role (`peerType`) that this server takes if the configuration does not list it.
+    /// This server's role (`peerType`). It applies only if `membership` does not list this server.
     pub peer_type: PeerType,
     /// How long to wait for a better candidate after the current candidate has reached a quorum, in milliseconds
     /// (`finalizeWait`).
@@ -114,7 +115,8 @@ pub struct Outcome {
 /// An action for the caller. Actions must be performed in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ElectionAction {
-    /// Send a notification. It may replace an unsent one for the same server.
+    /// Send a notification. If an earlier notification for the same server is still unsent, the caller may drop that
+    /// earlier one.
     Send {
         /// The server that receives the notification.
         to: ServerId,
@@ -123,8 +125,8 @@ pub enum ElectionAction {
     },
     /// A leader is known.
     Elected(Outcome),
-    /// A notification carried a newer configuration, which is now active. The caller must save it
-    /// (`QuorumPeer.processReconfig`).
+    /// A notification carried a newer ensemble configuration, and the election now uses it. The caller must save that
+    /// configuration (Apache's `QuorumPeer.processReconfig`).
     MembershipSeen(Arc<Membership>),
     /// Reports that a voter is still looking for a leader, although this server has won the election. This server
     /// should step down if it has waited longer than `leader.maxTimeToWaitForEpoch` for a quorum of followers
@@ -230,7 +232,8 @@ impl Election {
         election
     }
 
-    /// Starts a new round with the current values from the log and the epoch file (`lookForLeader`).
+    /// Starts a new election round, like Apache's `lookForLeader`. The arguments must be up to date: `last_logged`
+    /// comes from the log, and `current_epoch` from the epoch file.
     ///
     /// `last_logged` is -1 if the server's data is missing. The server then supports no candidate, and can only join an
     /// existing leader.
@@ -392,7 +395,8 @@ impl Election {
         self.round
     }
 
-    /// The vote that this server sends: its proposal while looking, otherwise the winning vote.
+    /// The vote that this server sends to its peers. During an election, the vote names the candidate that this server
+    /// currently supports. After the election, it is the vote that won.
     pub fn vote(&self) -> Vote {
         match self.current {
             Some(current) if self.state != Some(ServerState::Looking) => current,
@@ -435,7 +439,8 @@ impl Election {
     /// which case the caller drops the notification.
     fn sees_newer_membership(&mut self, now: Instant, notification: &Notification) -> bool {
         let Some(text) = notification.config.as_ref().filter(|text| **text != self.text) else { return false };
-        // An invalid configuration does not invalidate the vote.
+        // If the notification's configuration is invalid, ignore that configuration. The caller still processes the
+        // vote.
         let Ok(membership) = Membership::parse_text(text) else { return false };
         let is_newer = membership.version > self.membership.version;
         if !self.options.reconfig_enabled || !is_newer || !self.is_version_in_reach(&membership) {
@@ -463,13 +468,15 @@ impl Election {
         own == 0 || Zxid(membership.version).epoch().is_in_reach_of(Epoch(own))
     }
 
-    /// This server's role. The configuration takes precedence over `peerType`.
+    /// Whether this server is a participant or an observer. Its entry in the ensemble's member list decides this. The
+    /// `peerType` setting applies only if the list has no entry for this server.
     fn peer_type(&self) -> PeerType {
         self.membership.members.get(&self.options.my_id).map_or(self.options.peer_type, |member| member.peer_type)
     }
 
-    /// This server's vote for itself. An observer's vote ranks below all others (`getInitId`, `getInitLastLoggedZxid`,
-    /// `getPeerEpoch`).
+    /// Returns this server's initial vote, which is normally for itself. An observer uses the lowest possible values,
+    /// so that its vote ranks below all others. Apache does the same in `getInitId`, `getInitLastLoggedZxid` and
+    /// `getPeerEpoch`.
     fn initial(&self) -> Vote {
         let is_participant = self.peer_type() == PeerType::Participant;
         if let Some(pledge) = self.pledge {
@@ -505,7 +512,7 @@ impl Election {
         self.tell_all(now);
     }
 
-    /// Sends this server's vote to all other voters, and counts it locally (`sendNotifications`).
+    /// Sends this server's vote to all other voters, and counts it locally (Apache's `sendNotifications`).
     ///
     /// If this server may have lost its data, it votes with the special zxid `LOST`. That vote is not counted. Its only
     /// purpose is to make the other voters reply.
@@ -568,7 +575,7 @@ impl Election {
         }
     }
 
-    /// Counts the vote of an observer that the proposed configuration turns into a voter.
+    /// Counts the vote of a server that is still an observer, but is a voter in the proposed configuration.
     ///
     /// Such an observer may already report the state `Observing`, but its notification must still count as a vote. An
     /// observer leaves the election as soon as it receives a candidate's own vote, in which the candidate names itself.
@@ -577,7 +584,7 @@ impl Election {
     ///
     /// Seed 947 of the simulator found this deadlock.
     ///
-    /// An `Observing` notification from a voter of the committed configuration is ignored.
+    /// If the sender is already a voter in the committed configuration, its `Observing` notification is ignored.
     fn count_observing(&mut self, now: Instant, from: ServerId, vote: Vote) {
         if !self.membership.is_participant(from) && vote.election_epoch == self.round && vote.zxid != LOST {
             self.votes.insert(from, vote);
@@ -585,7 +592,8 @@ impl Election {
         }
     }
 
-    /// Switches to the later election round of a peer whose vote names no candidate.
+    /// Handles a peer's vote that names no candidate. If that peer is in a later election round, this server switches
+    /// to that round.
     ///
     /// Such a peer is being added by a reconfiguration. It cannot vote for itself until that reconfiguration is
     /// committed, so it may need this server's vote to find a candidate. But votes count only within the same round.
@@ -710,7 +718,8 @@ impl Election {
         }
         // A leader exists or is about to be elected. Resend the vote soon, regardless of the backoff.
         self.resend_at = self.resend_at.min(now + ASK_AGAIN);
-        // Recount: a voter that has chosen another leader in this round no longer supports our proposal.
+        // Count the votes again. The sender may have supported our candidate earlier in this round, and has now chosen
+        // another leader.
         self.evaluate(now);
     }
 

@@ -6,7 +6,8 @@ use crate::ids::{ServerId, Zxid};
 use crate::quorum::Membership;
 use crate::wire::election::{Notification, ServerState};
 
-/// A server's vote. It names the server's candidate during an election, and its leader afterwards.
+/// A server's vote. During an election, it names the candidate that the server supports. After the election, it names
+/// the elected leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Vote {
     /// The server that this vote is for: a candidate during an election, and the leader afterwards.

@@ -202,7 +202,8 @@ async fn speak_http(
         .timer(TokioTimer::new())
         .header_read_timeout(head_timeout)
         .max_buf_size(HEAD_BYTES_MAX)
-        // Probes such as `printf ... | nc` close their side before they read the response.
+        // Keep serving a client that has stopped sending. Probes such as `printf ... | nc` shut down their sending side
+        // before they read the response.
         .half_close(true)
         // Capitalize header names as Apache's Jetty does (`Content-Type`), because some scripts match the exact case.
         .title_case_headers(true)

@@ -40,7 +40,8 @@ struct Connection {
 }
 
 impl Connections {
-    /// Starts the task that serves a new connection. Closes another connection if the port is full.
+    /// Starts the task that serves a new connection. If the port has reached its connection limit, an older connection
+    /// is closed first to make room.
     pub(super) fn spawn<F>(&mut self, address: IpAddr, files_max: u64, serve: impl FnOnce(Arc<Activity>) -> F)
     where
         F: Future<Output = ()> + Send + 'static,

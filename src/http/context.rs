@@ -1,4 +1,5 @@
-//! The state that all HTTP handlers share, and their rate-limited queries for the server's status.
+//! The state that all HTTP handlers share. The handlers also query the server's status through this module, which
+//! limits the rate of those queries.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::rt::clock;
 use crate::server::Observation;
 use crate::server::inspector::{Inspector, Unavailable};
 
-/// How long a query may wait for earlier ones.
+/// How long a status query may wait in the queue for earlier queries to finish.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long the server may take to report its status.

@@ -30,7 +30,7 @@ pub(super) type Response = hyper::Response<Body>;
 
 /// The body of a response. For a `HEAD` request, only its length is sent.
 pub(super) enum Body {
-    /// A complete body. It counts towards the budget for unsent responses.
+    /// A body that is completely in memory. Its size counts towards the memory limit for unsent responses.
     Whole(Bytes),
     /// A body that is produced while it is sent. The producer must limit how much it buffers.
     Stream(UnsyncBoxBody<Bytes, io::Error>),
@@ -57,7 +57,7 @@ impl fmt::Display for Interface {
 /// The other end of a connection.
 #[derive(Clone, Debug)]
 pub(super) struct Peer {
-    /// The server port that the peer connected to.
+    /// Which of the server's HTTP ports the peer connected to: the admin port or the metrics port.
     pub(super) interface: Interface,
     pub(super) address: SocketAddr,
     /// The local address that the peer connected to.

@@ -47,7 +47,7 @@ pub struct HttpServer {
     context: Arc<Context>,
     admin_url: Option<(&'static str, SocketAddr)>,
     metrics_address: Option<SocketAddr>,
-    /// The thread, and the sender whose drop stops it.
+    /// The HTTP thread and its stop signal. Dropping the sender stops the thread.
     running: Option<(thread::JoinHandle<()>, oneshot::Sender<()>)>,
 }
 
@@ -159,6 +159,7 @@ fn run(runtime: Runtime, stopped: oneshot::Receiver<()>) {
     // starting one is enough.
     drop(runtime.spawn_blocking(|| ()));
     let _ = runtime.block_on(stopped);
-    // Shutdown must not wait for a worker that formats a large response.
+    // Do not wait for the workers to finish. One of them may be formatting a large response, which would delay the
+    // shutdown.
     runtime.shutdown_background();
 }

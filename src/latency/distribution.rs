@@ -8,7 +8,8 @@ use super::histogram::{Histogram, Tally};
 /// by at most 3.2% from any value in the bucket.
 const PRECISION_BITS: u32 = 4;
 
-/// A [`Tally`] with quantiles. Values below 32 are exact.
+/// A [`Tally`] (count, sum, minimum and maximum) that also estimates quantiles. It records values below 32 exactly, and
+/// groups larger values into buckets.
 ///
 /// The server keeps a `Distribution` for each namespace (top-level znode). A [`Histogram`] per namespace would be too
 /// large and too slow. A `Distribution` allocates buckets only up to its largest recorded value. The buckets take 0.6
@@ -20,7 +21,7 @@ pub struct Distribution {
 }
 
 impl Distribution {
-    /// Adds a value. Allocates only for a new maximum.
+    /// Adds a value. This may allocate memory, but only if the value is larger than all earlier ones.
     #[inline]
     pub fn record(&mut self, value: u64) {
         self.record_n(value, 1);

@@ -11,7 +11,7 @@ const KEY_LEN_MAX: usize = 128;
 /// long, or if the name has characters that could confuse a parser of the metrics.
 const OTHER: &str = "_other";
 
-/// One value per namespace. Only the first use of a key allocates.
+/// A table with one value per namespace. It allocates memory only when a namespace is first used.
 #[derive(Clone, Debug, Default)]
 pub struct Namespaces<T> {
     /// Sorted by key.

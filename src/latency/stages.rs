@@ -52,9 +52,10 @@ named! {
         LogWrite = "log_write",
         /// Syncing the transaction log to disk.
         Sync = "sync",
-        /// From sending the request (on a learner) or the proposal (on the leader) until the commit.
+        /// The time spent waiting for the commit. On a learner, it starts when the request is forwarded to the leader.
+        /// On the leader, it starts when the proposal is sent.
         Quorum = "quorum",
-        /// From the commit until the responding shard has received the new tree version.
+        /// The time from the commit until the new tree version reaches the shard that responds to the client.
         Publish = "publish",
         /// The time from finishing a response until it is written to the socket.
         Answer = "answer",

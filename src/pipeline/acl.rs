@@ -372,7 +372,8 @@ mod tests {
 
     #[test]
     fn the_size_of_an_auth_expansion_is_checked_before_it_is_built() {
-        // 20,000 entries for an identity of 1,000 bytes would expand to 20 MB.
+        // Each `auth` entry expands to the client's identity, which has about 1,000 bytes here. So 20,000 entries would
+        // take 20 MB.
         let identities = [Id::new("digest", format!("{}:h", "u".repeat(980)))];
         let entries: Vec<Acl<'_>> =
             (1..20_000).map(|perms| Acl { perms: Perms(perms), id: Id::new("auth", "") }).collect();

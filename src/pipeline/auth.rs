@@ -129,7 +129,8 @@ pub struct Options {
     pub digest_algorithm: DigestAlgorithm,
     /// `DigestAuthenticationProvider.superDigest`: the `user:hash` that bypasses all ACLs.
     pub super_digest: Option<String>,
-    /// Whether ACLs may use `sasl` (`authProvider.N` with the SASLAuthenticationProvider).
+    /// Whether ACLs may use the `sasl` scheme. The operator enables it by naming `SASLAuthenticationProvider` in
+    /// `authProvider.N`.
     pub sasl: bool,
     /// `superUser`, `superUser.N`: SASL users that bypass all ACLs.
     pub sasl_super_users: BTreeSet<String>,
@@ -263,7 +264,8 @@ pub fn authenticate(
         // Reject `auth` requests for `sasl` and `x509`: these identities come from the SASL exchange and the TLS
         // handshake. Apache accepts the request for `x509`, but only verifies the same certificate again.
         None | Some(Scheme::Sasl | Scheme::X509) => Err(AuthFailed),
-        // The caller has already disconnected a client that named another ensemble ([`EnsembleScheme::is_other`]).
+        // The `ensemble` scheme adds no identity, and the ensemble name needs no check here. If the client named
+        // another ensemble, the caller has already disconnected it ([`EnsembleScheme::is_other`]).
         Some(Scheme::Ensemble) => Ok(Vec::new()),
         Some(Scheme::Ip) => Ok(vec![ip_identity(peer)]),
         Some(Scheme::Digest) => {

@@ -57,11 +57,11 @@ impl Pipeline {
             OpCode::CREATE_SESSION | OpCode::CHECK | OpCode::DELETE_CONTAINER => 0,
             _ => return 0,
         };
-        // Cap the bound, because a transaction longer than `txn_bytes_max` is rejected.
+        // The bound need not exceed `txn_bytes_max`, because the server rejects any longer transaction.
         ENVELOPE + body.min(self.options.txn_bytes_max)
     }
 
-    /// The maximum record length for any request or session close.
+    /// The maximum length of a log record that results from a request or from closing a session.
     pub fn record_len_max(&self) -> usize {
         ENVELOPE + self.options.txn_bytes_max
     }

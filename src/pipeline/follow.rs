@@ -46,7 +46,7 @@ pub enum FollowError {
 /// The local tree digest differs from the leader's, so the trees have diverged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DigestMismatch {
-    /// The transaction after which the digests were compared.
+    /// The zxid of the last transaction that was applied before the digests were compared.
     pub zxid: Zxid,
     /// The leader's digest.
     pub expected: u64,
@@ -196,7 +196,8 @@ impl Pipeline {
         Ok(Followed { header, txn, applied, mismatch, digest_ok, created, withdraws_key, closed })
     }
 
-    /// The number of transactions after which the digest differed from the leader's (`digest_mismatches_count`).
+    /// Counts the transactions that left this server's tree with a different digest than the leader's
+    /// (`digest_mismatches_count`).
     pub const fn digest_mismatches(&self) -> u64 {
         self.digest_mismatches
     }

@@ -112,7 +112,8 @@ pub struct Options {
     pub session_timeout_min_ms: i32,
     /// `maxSessionTimeout`, in milliseconds.
     pub session_timeout_max_ms: i32,
-    /// `znode.container.maxNeverUsedIntervalMs`: how long a container may wait for its first child; 0 for no limit.
+    /// `znode.container.maxNeverUsedIntervalMs`: a container that has never had a child is deleted after this time.
+    /// With 0, such a container is never deleted.
     pub container_never_used_max_ms: i64,
     /// The leader steps down after this many transactions, or earlier if the zxid counter runs out. A low value lets
     /// tests and the simulator reach the end of an epoch.
@@ -354,8 +355,8 @@ impl Pipeline {
         std::mem::take(&mut self.exceeded)
     }
 
-    /// Processes a client request for which [`read::is_read`] is false. The connection handles `auth` and `sasl`
-    /// itself.
+    /// Processes a client request that is not a read (see [`read::is_read`]). `auth` and `sasl` requests do not come
+    /// here, because the connection handles them.
     ///
     /// Clients may not send `createSession`, `deleteContainer`, or a `check` outside a multi. This function treats all
     /// three as unknown operations and answers UNIMPLEMENTED. Apache gives that answer only for the `check`.
@@ -390,7 +391,7 @@ impl Pipeline {
 
     /// Answers an unknown operation with UNIMPLEMENTED, and tells the caller to close the connection.
     fn refuse_unknown(&self, xid: Xid, reply: &mut Vec<u8>) -> Done {
-        // Apache has not assigned a zxid at this point and replies with -1.
+        // The reply carries zxid -1, like Apache's. Apache rejects an unknown operation before it assigns a zxid.
         put_header_reply(reply, xid, Zxid(-1), ErrorCode::UNIMPLEMENTED);
         Done { close: true, ..self.unlogged(ErrorCode::UNIMPLEMENTED) }
     }

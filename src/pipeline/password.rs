@@ -23,7 +23,8 @@ pub(super) struct KeyOptions {
     /// The secret from which this server creates the key for session passwords. The server creates that key only if the
     /// replicated state does not contain one yet. `None` if this server does not derive session passwords from a key.
     secret: Option<Secret>,
-    /// Whether this server follows a leader that cannot use a session key.
+    /// Whether this server has stopped deriving session passwords from the key, because it follows a leader that cannot
+    /// use such a key.
     is_suspended: bool,
     /// Whether this server, as leader, must withdraw the key from which session passwords are derived. To withdraw the
     /// key means to take it out of use for the whole ensemble.

@@ -38,7 +38,7 @@ pub(super) struct SessionState {
 }
 
 impl SessionState {
-    /// A state with the same result for both checks.
+    /// Creates a state in which `any` and `global` hold the same result.
     pub(super) const fn of(any: Result<(), ErrorCode>) -> Self {
         Self { any, global: any }
     }
@@ -208,7 +208,7 @@ impl<'p> Prep<'p> {
             OpCode::CREATE_CONTAINER => CreateKind::Container,
             OpCode::CREATE_TTL => CreateKind::Ttl(request.ttl_ms),
             _ if mode.is_ephemeral() => CreateKind::Ephemeral,
-            // The container flag on a plain create makes a persistent znode, as in Apache.
+            // As in Apache, a plain create request ignores the container flag and creates a persistent znode.
             _ => CreateKind::Persistent,
         };
         if let (Some(pending), Some(parent)) = (&mut self.pending, parent_pending) {

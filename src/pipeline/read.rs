@@ -31,7 +31,7 @@ const NO_ZXID: Zxid = Zxid(-1);
 /// The client that sent a read.
 #[derive(Clone, Copy, Debug)]
 pub struct Asker<'a> {
-    /// The slot of the client's connection in the watch table.
+    /// The id under which the watch table knows the client's connection.
     pub watcher: Watcher,
     /// The client's session.
     pub session: SessionId,
@@ -39,8 +39,8 @@ pub struct Asker<'a> {
     pub identities: &'a [Id<'static>],
 }
 
-/// Whether [`answer`] handles this operation. The connection handles `auth` and `sasl`, and
-/// [`Pipeline::process`](super::Pipeline::process) handles the rest.
+/// Whether this operation is a read, which [`answer`] handles. Two other operations, `auth` and `sasl`, are handled by
+/// the connection. All remaining operations go to [`Pipeline::process`](super::Pipeline::process).
 pub const fn is_read(op: OpCode) -> bool {
     matches!(
         op,
@@ -168,7 +168,8 @@ const CHILD_COST: usize = 64;
 enum Refused {
     Code(ErrorCode),
     Undecodable,
-    /// A decoding error after part of the reply was written. Apache sends the partial reply.
+    /// Decoding the request failed after part of the reply had been written. The client still receives that part, as it
+    /// does from Apache.
     Midway,
 }
 

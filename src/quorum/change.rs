@@ -209,7 +209,7 @@ mod tests {
         let groups = Membership::parse_text("server.1=a:1:2\nserver.2=b:1:2\ngroup.1=1:2").unwrap();
         let change = Change::Some { joining: None, leaving: Some("2") };
         assert!(matches!(groups.changed(&change, 1, RULES), Err(ChangeRefused::Arguments(_))));
-        // Without `standaloneEnabled`, an ensemble may have a single voter.
+        // If `standaloneEnabled` is false, an ensemble may shrink to a single voter.
         let rules = ChangeRules { standalone_enabled: false, ..RULES };
         assert!(three().changed(&Change::Some { joining: None, leaving: Some("1,2") }, 1, rules).is_ok());
         assert!(three().changed(&Change::Some { joining: None, leaving: Some("1,2,3") }, 1, rules).is_err());

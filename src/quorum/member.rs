@@ -257,7 +257,8 @@ impl Member {
     }
 }
 
-/// The value of `server.N` as `QuorumServer.toString` writes it: addresses sorted by host, with an explicit role.
+/// Formats the value of a `server.N` line, as Apache's `QuorumServer.toString` does. The addresses are sorted by host,
+/// and the role is always included.
 impl fmt::Display for Member {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut addresses: Vec<_> = self

@@ -39,7 +39,8 @@ impl Membership {
     /// Builds a configuration from parsed parts. In a hierarchy, a participant's weight defaults to 1.
     ///
     /// # Errors
-    /// If there are too many members, or a participant of a hierarchy has no group.
+    /// Fails if there are too many members. With hierarchical quorums, it also fails if a participant belongs to no
+    /// group.
     pub fn new(members: BTreeMap<ServerId, Member>, mut quorums: Quorums, version: i64) -> Result<Self, QuorumError> {
         if members.len() > MEMBERS_MAX {
             return Err(QuorumError::form(format!("more than {MEMBERS_MAX} servers"), "an ensemble cannot be larger"));
@@ -278,7 +279,8 @@ mod tests {
 
     #[test]
     fn a_secure_client_address_is_kept() {
-        // This is the format of `QuorumServer.toString` in 3.9. Version 3.8 does not support it.
+        // Apache ZooKeeper 3.9 writes the secure client address after a second semicolon (`QuorumServer.toString`).
+        // Version 3.8 does not support this format.
         let lines = "server.1=a:1:2;;2281\nserver.2=b:1:2;2181;h:2281";
         let text =
             "server.1=a:1:2:participant;;0.0.0.0:2281\nserver.2=b:1:2:participant;0.0.0.0:2181;h:2281\nversion=0";

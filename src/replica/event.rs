@@ -55,7 +55,8 @@ pub enum Event {
     Shard(ShardBatch),
     /// A report from the log core.
     Log(Report),
-    /// The state at the end of the truncated log. The caller reads it back after [`Report::Truncated`].
+    /// The state that the caller has reloaded from disk after the log was truncated. The caller sends this event after
+    /// [`Report::Truncated`].
     Reloaded(Box<Reloaded>),
     /// A timer event, sent several times per tick.
     Tick,
@@ -81,7 +82,7 @@ pub enum Event {
     LinkOpened(LinkId, SocketAddr),
     /// Bytes received from a learner.
     LinkBytes(LinkId, Vec<u8>),
-    /// The learner was sent another part of the snapshot that [`Action::SnapshotToLink`] requested.
+    /// Another piece of a snapshot was sent to the learner. [`Action::SnapshotToLink`] started this transfer.
     LinkProgress(LinkId),
     /// The answer to [`Action::TellWhenSent`]. The kernel has accepted all data that was queued for the learner at the
     /// time of that action.

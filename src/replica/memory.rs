@@ -26,7 +26,7 @@ const RESUME_PART: u64 = 4;
 const LEAVE_PART: u64 = 8;
 /// Approximate memory per znode, excluding path and data.
 const ZNODE_BYTES: u64 = 160;
-/// Maximum bytes logged between two memory measurements.
+/// Memory use is measured again as soon as this many bytes have been written to the log.
 const LOOK_AFTER_BYTES: u64 = 16 << 20;
 
 /// Tracks the process's memory use.

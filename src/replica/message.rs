@@ -54,7 +54,7 @@ pub enum ShardItem {
     },
     /// A query that needs data from every shard and the replica, for a four-letter command.
     Ask(Ask),
-    /// This shard's contribution to the answer to an `Ask` query.
+    /// The data that this shard reports in reply to an `Ask` query.
     Told(Ask, Part),
 }
 
@@ -183,7 +183,7 @@ pub enum ToShard {
 pub enum Standing {
     /// Not part of an ensemble. Serves clients.
     Standalone,
-    /// No leader. Closes and refuses client connections.
+    /// The server has no leader. It closes its client connections and refuses new ones.
     Looking,
     /// No leader. Serves read-only clients (`readonlymode.enabled`).
     ReadOnly,
@@ -248,7 +248,8 @@ pub struct ReplicaReport {
     /// The number of sessions that have ended since the server started. A session that had no owner (no connection)
     /// when it ended is not counted.
     pub ended_count: u64,
-    /// Reconfigurations that this server committed in its last term as leader.
+    /// The number of reconfigurations that this server has committed as leader. The count restarts with each of its
+    /// terms.
     pub reconfigurations: u64,
     /// Samples of the tree digest, oldest first. Each has the zxid at which it was taken.
     pub digests: Vec<(Zxid, u64)>,
@@ -263,7 +264,8 @@ pub struct Condition {
     pub ensemble: Option<EnsembleReport>,
     /// On a leader: the number of synchronized voters, including the leader.
     pub synced_voters: Option<u64>,
-    /// Whether this member refuses to join its ensemble because the leader lacks this member's data.
+    /// Whether this member refuses to join its ensemble. It refuses if it has data that the leader lacks, because
+    /// joining would erase that data.
     pub has_refused: bool,
     /// Whether the log cannot grow.
     pub is_disk_full: bool,
@@ -338,7 +340,7 @@ pub struct EnsembleReport {
     pub syncs: SyncCounts,
 }
 
-/// Counts of a leader's synchronizations and session revalidations.
+/// Counts how often this server, as leader, has synchronized a learner or revalidated a session for a learner.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SyncCounts {
     /// The number of learner synchronizations that used DIFF or TRUNC.
@@ -354,7 +356,7 @@ pub struct SyncCounts {
 pub struct LearnerReport {
     /// The learner's id.
     pub server: ServerId,
-    /// Whether it follows without a vote.
+    /// Whether the learner is an observer, which does not vote.
     pub is_observer: bool,
     /// Whether it has finished synchronizing.
     pub is_synced: bool,

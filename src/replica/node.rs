@@ -228,7 +228,8 @@ impl Replica {
         self.member().map_or(Instant(u64::MAX), Member::serves_until)
     }
 
-    /// Back-pressure: the pause between reads from the leader. Zero if the local disk keeps up.
+    /// How long a learner pauses between reads from its leader's connection, to apply back-pressure. Zero if the local
+    /// disk keeps up.
     pub fn read_pause(&self) -> Duration {
         self.member().map_or(Duration::ZERO, Member::read_pause)
     }
@@ -250,7 +251,8 @@ impl Replica {
         self.member().is_some_and(|member| member.is_in_doubt(&self.core))
     }
 
-    /// Whether this member refuses to join its ensemble because the leader's state lacks the member's data.
+    /// Whether this member refuses to join its ensemble. It refuses if it has data that the leader lacks, because
+    /// joining would erase that data.
     pub fn has_refused(&self) -> bool {
         self.member().is_some_and(Member::has_refused)
     }

@@ -22,7 +22,8 @@ use std::io;
 /// The membarrier command that glommio uses: `MEMBARRIER_CMD_PRIVATE_EXPEDITED` in linux/membarrier.h.
 const PRIVATE_EXPEDITED: u32 = 1 << 3;
 
-/// The architecture id by which the filter recognizes native system calls (linux/audit.h).
+/// The id of this CPU architecture, from linux/audit.h. The seccomp filter uses it to check that a system call was made
+/// for this architecture.
 #[cfg(target_arch = "x86_64")]
 const ARCHITECTURE: u32 = 0xc000_003e;
 #[cfg(target_arch = "aarch64")]
@@ -75,7 +76,8 @@ pub(super) fn answer_for_kernel(call: libc::c_long, command: Option<u32>, errno:
         if libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0 {
             return Err(io::Error::last_os_error());
         }
-        // Without SPEC_ALLOW, Linux before 5.16 slows a filtered thread with mitigations meant for sandboxes.
+        // SPEC_ALLOW keeps the filter from slowing this thread down. Without the flag, Linux before 5.16 treats a
+        // thread with a seccomp filter as a sandbox, and turns on costly Spectre mitigations.
         let flags = libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
         if libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &raw const program) != 0 {
             return Err(io::Error::last_os_error());

@@ -25,7 +25,7 @@ fn boot_time_us() -> u64 {
     time.tv_sec.cast_unsigned() * 1_000_000 + time.tv_nsec.cast_unsigned() / 1000
 }
 
-/// Wall-clock time. It may jump in either direction, and is 0 before 1970.
+/// The wall-clock time, which may jump forward or backward. Returns 0 if the system clock is set to a date before 1970.
 pub fn wall() -> WallTime {
     let passed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     WallTime(i64::try_from(passed.as_millis()).unwrap_or(i64::MAX))

@@ -9,8 +9,10 @@
 //!   through an ordinary socket that one of the executor's tasks reads (`bell.rs`).
 //! - It polls its rings only when no task is ready. So a busy task must call [`yield_now`], which waits until the rings
 //!   have been polled. An ordinary yield (returning `Pending` once) leaves the task ready and starves the sockets.
-//! - Before each sleep it interrupts the other cores to support cross-thread wakers: see `barrier.rs`.
-//! - Its first sleep stalls for tens of milliseconds (membarrier registration). [`spawn`] returns after that stall.
+//! - It interrupts the other cores each time it goes to sleep. Only glommio's cross-thread wakers need these
+//!   interrupts. This crate does not use those wakers, so `barrier.rs` disables the interrupts.
+//! - It stalls for tens of milliseconds before its first sleep, while it registers for the `membarrier` system call.
+//!   [`spawn`] returns only after that stall.
 //! - Dropping an executor does not drop its tasks. So this module cancels and drops every task from [`spawn_local`] at
 //!   the end, which closes their sockets.
 //! - Dropping an executor leaks its eventfd (DataDog/glommio issue 448). A process that starts executors repeatedly must
@@ -493,7 +495,7 @@ pub async fn waiting<T>(future: impl Future<Output = T>) -> (T, bool) {
     (output, has_waited)
 }
 
-/// The future's output, or `None` after `limit`.
+/// Waits for `future` and returns its output. Returns `None` if the future does not complete within `limit`.
 pub async fn timeout<T>(limit: Duration, future: impl Future<Output = T>) -> Option<T> {
     async { Some(future.await) }
         .or(async {
@@ -513,7 +515,7 @@ fn spawn_raw(future: impl Future<Output = ()> + 'static) -> glommio::Task<()> {
 
 /// The executor's `Bell` uses this slot to wake the tasks that wait for space in a full inbox.
 const ROOM_SLOT: u32 = 0;
-/// The slot of the executor's `Bell` that wakes tasks that have yielded.
+/// The executor's `Bell` uses this slot to wake the tasks that have yielded.
 const YIELD_SLOT: u32 = 1;
 const SLOTS_RESERVED: u64 = 1 << ROOM_SLOT | 1 << YIELD_SLOT;
 

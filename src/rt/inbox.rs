@@ -253,7 +253,8 @@ impl<T> Clone for Sender<T> {
 
 impl<T> Drop for Sender<T> {
     fn drop(&mut self) {
-        // Drop the queue first, so that a receiver woken by the last sender finds it disconnected.
+        // Drop this sender's end of the queue before waking the receiver. If this is the last sender, the receiver then
+        // sees that the queue is disconnected.
         drop(self.queue.take());
         if self.shared.senders.fetch_sub(1, Ordering::SeqCst) == 1 {
             self.shared.wake_receiver();
@@ -274,7 +275,8 @@ pub struct Receiver<T> {
 impl<T: Send> Receiver<T> {
     /// Waits for at least one message, then moves up to `max` messages to `out`. Returns the number of messages moved.
     ///
-    /// Safe to cancel: messages are taken only in the step that returns them.
+    /// Dropping the future loses no messages. The future takes messages from the queue only in the poll in which it
+    /// completes.
     pub async fn recv_many(&mut self, out: &mut Vec<T>, max: usize) -> Result<usize, Closed> {
         poll_fn(|cx| self.poll_recv_many(cx, out, max)).await
     }
@@ -282,7 +284,7 @@ impl<T: Send> Receiver<T> {
     /// The polling form of [`Receiver::recv_many`], for tasks that wait on several sources.
     ///
     /// # Panics
-    /// If called outside an executor, or on a different executor than before.
+    /// If called outside an executor, or if an earlier call waited on a different executor.
     pub fn poll_recv_many(&mut self, cx: &Context<'_>, out: &mut Vec<T>, max: usize) -> Poll<Result<usize, Closed>> {
         match self.try_recv_many(out, max) {
             Ok(0) => {}
@@ -361,7 +363,8 @@ impl<T: Send> Receiver<T> {
         let owner = Owner::Slot { bell: Arc::clone(&bell.0), slot: DOORBELL_SLOT };
         assert!(self.shared.owner.set(owner).is_ok(), "an inbox is attached twice");
         self.shared.waiting.store(true, Ordering::SeqCst);
-        // Wake the receiver once, because messages that were sent before this call woke no one.
+        // Wake the receiver now, in case the inbox already holds messages. Those messages could not wake it, because no
+        // bell was attached yet.
         bell.0.wake(DOORBELL_SLOT);
     }
 

@@ -98,7 +98,8 @@ mod tests {
 NMI:          0          0  Non-maskable interrupts
 ";
 
-    /// A machine with disk 254:0, its partition 254:1, and device mapper volume 253:0 on that partition.
+    /// Creates fake sysfs and procfs folders for a machine with one disk, 254:0. The disk has the partition 254:1,
+    /// which holds the device mapper volume 253:0.
     fn machine(queues: usize) -> tempfile::TempDir {
         let root = tempfile::tempdir().unwrap();
         let make = |path: &str| fs::create_dir_all(root.path().join(path)).unwrap();

@@ -58,7 +58,7 @@ fn get(resource: libc::__rlimit_resource_t) -> io::Result<Limit> {
 
 /// The cores that this process may run on (taskset, cpusets), in order. Never empty.
 pub fn cores() -> io::Result<Vec<usize>> {
-    // SAFETY: an all-zero cpu_set_t is valid, and the call writes at most its size.
+    // SAFETY: an all-zero `cpu_set_t` is valid. The call is given the size of `set`, and writes no more than that.
     let set = unsafe {
         let mut set: libc::cpu_set_t = std::mem::zeroed();
         if libc::sched_getaffinity(0, size_of::<libc::cpu_set_t>(), &raw mut set) != 0 {
@@ -96,7 +96,7 @@ pub fn spawn_thread<T: Send + 'static>(
 /// all cores. If the affinity cannot be changed, the thread keeps the inherited cores, which only costs performance.
 fn forget_inherited() {
     set_turn(0);
-    // SAFETY: an all-zero cpu_set_t is valid, and the calls read and write at most its size.
+    // SAFETY: an all-zero `cpu_set_t` is valid. Both calls are given the size of `set`, and access no more than that.
     unsafe {
         let mut set: libc::cpu_set_t = std::mem::zeroed();
         if libc::sched_getaffinity(libc::getpid(), size_of::<libc::cpu_set_t>(), &raw mut set) == 0 {
@@ -132,7 +132,7 @@ fn set_turn(nanos: u64) {
         if libc::syscall(libc::SYS_sched_getattr, 0, &raw mut attributes, size, 0) != 0
             || attributes.sched_policy != libc::SCHED_OTHER as u32
         {
-            // Respect a scheduling policy that the operator has chosen.
+            // Change nothing if the attributes cannot be read, or if the operator has chosen another scheduling policy.
             return;
         }
         attributes.size = size;

@@ -127,7 +127,8 @@ impl Listener {
         // The bind works only if both sockets have SO_REUSEPORT set. Clear the option afterwards, so that no other
         // server can bind to this port.
         let opened = self.socket.set_reuse_port(true).and_then(|()| Self::try_bind(addr, backlog, true));
-        // Ignore errors: if setting the option worked, clearing it works too.
+        // Ignore the result. Clearing the option can fail only if setting it failed too, and then there is nothing to
+        // clear.
         let _ = self.socket.set_reuse_port(false);
         opened.map_err(|source| BindError::new(addr, source))
     }

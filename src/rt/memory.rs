@@ -51,7 +51,8 @@ impl Memory {
         let machine = kib_field(&read("/proc/meminfo")?, "MemTotal:")?;
         let groups = read("/proc/self/cgroup").zip(read("/proc/self/mountinfo"));
         let files = groups.map_or_else(Vec::new, |(groups, mounts)| limit_files(&groups, &mounts));
-        // Read the `memory.stat` files only once, because the kernel computes costly statistics for each read.
+        // Read the `memory.stat` files only here, not on every call of `usage`. Each read makes the kernel compute
+        // costly statistics.
         let (summaries, groups): (Vec<_>, Vec<_>) = files.into_iter().partition(|file| file.ends_with(SUMMARY));
         let machine = summaries.iter().filter_map(|file| read_limit(file)).fold(machine, u64::min);
         let soft = |limit: std::io::Result<Limit>| limit.map_or(u64::MAX, |limit| limit.soft);

@@ -13,7 +13,8 @@ pub(super) fn register(fd: RawFd) {
     OPEN.with_borrow_mut(|open| open.insert(fd));
 }
 
-/// Unregisters a socket before it is closed. This may run after the thread-locals are destroyed.
+/// Unregisters a socket. Call this before closing the socket. The call does nothing if the thread is exiting and has
+/// already destroyed its thread-locals.
 pub(super) fn unregister(fd: RawFd) {
     let _ = OPEN.try_with(|open| open.borrow_mut().remove(&fd));
 }

@@ -1,4 +1,5 @@
-//! Information about the process and the machine, for operators. Rarely called; reads small files in /proc.
+//! Information about the process and the machine, for operators. The functions read small files in /proc, and are
+//! rarely called.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::os::fd::AsRawFd;

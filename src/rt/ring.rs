@@ -179,7 +179,8 @@ impl Ring {
                 action: "creating it",
                 source,
             })?;
-            // Both paths may lead to the same folder, which must not be locked twice.
+            // The two paths may lead to the same folder, for example through a symbolic link. In that case, lock the
+            // folder only once.
             if !is_same(folder, other) {
                 folders.push(LockedFolder::open(other, options)?);
             }
@@ -312,7 +313,7 @@ impl Ring {
         done.swap_remove(0).result
     }
 
-    /// The index of the folder for a file with this name.
+    /// Returns the index in `folders` of the folder in which the file `name` belongs.
     fn folder_of(&self, name: &str) -> usize {
         usize::from(self.folders.len() > 1 && is_beside_snapshots(name))
     }
@@ -383,7 +384,8 @@ impl Ring {
         }
     }
 
-    /// Moves completions to `done`. Returns whether the doorbell was signaled.
+    /// Moves the ring's completed operations to `done`. Returns whether another thread has signaled the doorbell to
+    /// wake this thread.
     fn collect(&mut self, done: &mut Vec<Completion>) -> bool {
         let mut rung = false;
         let mut finished = [(0, 0); UNDER_WAY_MAX + 1];
@@ -559,7 +561,8 @@ impl Ring {
         self.under_way.iter().all(Option::is_none)
     }
 
-    /// Queues an entry. The queue is large enough for all in-flight operations and the doorbell's poll.
+    /// Adds an entry to the ring's submission queue. The queue always has room. It is large enough for all in-flight
+    /// disk operations, plus the entry that polls for new messages.
     ///
     /// # Safety
     /// The memory that the entry points to must stay valid until the operation completes.
@@ -751,7 +754,7 @@ impl Disk for Ring {
         if !self.bell.arm() {
             return;
         }
-        // Use ppoll, because a wait in the ring has no timeout before Linux 5.11.
+        // Wait with ppoll, because io_uring's own wait does not accept a timeout before Linux 5.11.
         let poll = |fd| libc::pollfd { fd, events: libc::POLLIN, revents: 0 };
         let mut awaited = [poll(self.bell.event_fd()), poll(self.ring.as_raw_fd())];
         let until = libc::timespec { tv_sec: limit.as_secs().cast_signed(), tv_nsec: limit.subsec_nanos().into() };

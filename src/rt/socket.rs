@@ -30,7 +30,8 @@ use crate::rt::open_sockets;
 pub const READ_MAX: usize = 256 * 1024;
 
 thread_local! {
-    /// The receive buffer shared by the executor's connections. Borrowed only within one poll.
+    /// The receive buffer that all connections of this executor share. A connection borrows it only for the duration of
+    /// one poll.
     static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_MAX].into_boxed_slice());
 }
 

@@ -12,7 +12,7 @@ use crate::rt::process;
 pub struct TempDir(PathBuf);
 
 impl TempDir {
-    /// Creates an empty directory in [`env::temp_dir`] that only this user can read.
+    /// Creates an empty directory in [`env::temp_dir`]. Only this user can read the new directory.
     pub fn new() -> io::Result<Self> {
         let path = env::temp_dir().join(format!("zoo-server-{:016x}", process::random()));
         match DirBuilder::new().mode(0o700).create(&path) {

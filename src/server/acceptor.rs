@@ -191,14 +191,14 @@ fn is_same(one: SocketAddr, other: SocketAddr) -> bool {
     one.port() == other.port() && (one.ip() == other.ip() || one.ip().is_unspecified() && other.ip().is_unspecified())
 }
 
-/// Limits on concurrent connections; 0: no limit.
+/// Limits on the number of concurrent connections. In `per_address` and `total`, 0 means no limit.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     /// The limit on connections from one address (`maxClientCnxns`).
     pub(super) per_address: u32,
     /// The limit on connections from all addresses together (`maxCnxns`).
     pub(super) total: u32,
-    /// The process's limit of open files, including connections (`ulimit -n`).
+    /// The maximum number of files that the process may have open (`ulimit -n`). Each connection counts as a file.
     pub(super) files: u64,
 }
 
@@ -304,7 +304,8 @@ mod tests {
     /// Timeout for every step of these tests.
     const LIMIT: Duration = Duration::from_secs(20);
 
-    /// A client port and the inbox of its only shard.
+    /// A test setup with one client port and no running shard. Accepted connections arrive in the inbox `shard`, where
+    /// the test can check them.
     struct Entrance {
         doorman: Doorman,
         port: u16,

@@ -9,7 +9,8 @@
 //! to 8 MiB. A client that fills this buffer probably wants to send all its requests before it reads any response. To
 //! avoid a deadlock, the shard then executes requests again, until the unsent responses reach 16 MiB.
 //!
-//! After that, new requests stay unread in the socket. Their arrival still counts as a heartbeat.
+//! Once the unsent responses reach 16 MiB, the shard stops reading too, and new requests stay in the socket. The shard
+//! still notices that they arrive, and counts this as a heartbeat from the client.
 
 /// A connection's requests are not executed while this many response bytes are unsent.
 const OUT_PAUSE_BYTES: usize = 1 << 20;
@@ -19,7 +20,7 @@ const OUT_PAUSE_BYTES: usize = 1 << 20;
 /// limit, the client and the server would each wait for the other to read.
 const OUT_AHEAD_BYTES: usize = 16 << 20;
 
-/// Maximum bytes of requests that are read ahead while the client is not reading its responses.
+/// The maximum number of request bytes that the shard buffers for a client that is not reading its responses.
 const READ_AHEAD_MAX: usize = 8 << 20;
 
 /// The bytes that one connection has buffered in each direction.
@@ -27,7 +28,7 @@ const READ_AHEAD_MAX: usize = 8 << 20;
 pub struct BackPressure {
     /// Bytes of responses and events that the socket has not accepted yet.
     pub unsent: usize,
-    /// Requests that were read from the socket but not executed.
+    /// Bytes of requests that were read from the socket but have not been executed yet.
     pub read_ahead: usize,
 }
 

@@ -49,7 +49,8 @@ impl<'a> Backlog<'a> {
         Self { pieces, first: None, folder: folder.to_owned(), file: None }
     }
 
-    /// Appends to the stream. Waits for the receiver only if the bytes cannot be buffered.
+    /// Appends `bytes` to the stream. If the receiver is not ready for them, they are buffered. The call waits for the
+    /// receiver only if that buffering fails.
     pub(super) fn push(&mut self, bytes: Vec<u8>) -> Result<(), Ended> {
         self.send_some()?;
         if self.first.is_none() {

@@ -30,7 +30,7 @@ pub struct DiskWatch {
 }
 
 impl DiskWatch {
-    /// Records when the current operation began; `None` if the disk is idle.
+    /// Records the start time of the current disk operation. Pass `None` when the disk is idle.
     pub fn works_since(&self, since: Option<Instant>) {
         self.since.store(since.map_or(0, |since| since.0), Ordering::Relaxed);
     }

@@ -104,7 +104,7 @@ impl LearnerStream {
     /// Waits for the next piece and appends it to `pieces`.
     ///
     /// # Errors
-    /// If the thread has failed.
+    /// If the thread that produces the pieces has failed.
     pub(super) async fn next(&mut self, pieces: &mut Vec<Piece>) -> Result<(), Closed> {
         self.pieces.recv_many(pieces, 1).await.map(drop)
     }
@@ -125,7 +125,8 @@ fn send_state(folder: &Path, mut state: SnapWriter, pieces: &Sender<Piece>) {
             is_more = state.fill(&mut bytes, STATE_PIECE_BYTES);
             backlog.push(bytes)?;
         }
-        // Release the tree version now, because it keeps overwritten data in memory.
+        // Release the tree version before the rest of the backlog is sent. While this version is held, data that later
+        // writes have replaced cannot be freed.
         drop(state);
         backlog.send_all()
     };
@@ -148,7 +149,8 @@ fn send_log(folder: PathBuf, after: Zxid, through: Zxid, pieces: &Sender<Piece>)
     let result = read_between(&mut ReadOnlyFolder::new(&folder), after, through, |records| {
         let mut packets = Vec::new();
         records.for_each(|record| put_committed(&mut packets, record.zxid, record.payload));
-        // The send fails if the learner's connection has ended. Reading then stops.
+        // The send fails if the learner's connection has ended. The closure then returns false, which stops reading the
+        // log.
         is_wanted = packets.is_empty() || pieces.send_blocking(Piece::Bytes(packets)).is_ok();
         is_wanted
     });

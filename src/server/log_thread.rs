@@ -87,7 +87,8 @@ pub(super) fn run(
         for completion in completions.drain(..) {
             core.complete(completion);
         }
-        // Truncations need no handling here: only `step` reports them, never `complete`.
+        // Unlike above, `forward` cannot return `Truncated` here. Only `core.step` reports a truncation, and
+        // `core.complete` never does.
         if let ControlFlow::Break(Interruption::Ended(ended)) = reporter.forward(&mut core) {
             return ended;
         }
@@ -170,7 +171,8 @@ impl Reporter<'_> {
         ControlFlow::Continue(())
     }
 
-    /// After a truncation, recovers the state for the replica and reopens the folder.
+    /// Reloads the data from disk after a log truncation. Sends the recovered state to the replica, and returns the
+    /// reopened log core.
     fn reload(&self, core: LogCore, disk: &mut dyn Disk, how: &recovery::Options) -> Result<LogCore, StorageError> {
         let (core, recovered) = recovery::reload(core, disk, how, &mut |_| {})?;
         tracing::info!(target: "storage", zxid = %recovered.tree.view().zxid(), "reloaded data after log truncation");

@@ -42,7 +42,8 @@ use super::shard::{self, Door, SharedCounts, ToShardInbox};
 use super::storage_folder::{self, Folder, Recovered};
 use super::vitals::Vitals;
 
-/// Capacity of a shard's inbox. Messages are batches, so a small number is enough.
+/// The number of messages that a shard's inbox can hold. The limit can be low, because each message carries a whole
+/// batch.
 const SHARD_INBOX_MAX: usize = 1024;
 
 /// Capacity of the replica's inbox.
@@ -99,7 +100,7 @@ pub enum StartError {
 /// this value, one server locks at most 300 KiB, so more than 20 servers fit.
 const EMBEDDED_RING_DEPTH: usize = 256;
 
-/// Whether a server has its process to itself.
+/// Whether a server runs alone in its process, or is embedded in another program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Hosting {
     /// The process runs this one server until it exits.

@@ -64,7 +64,7 @@ pub struct Options {
     pub tree: tree::Options,
     /// Ensemble options; `None` for a standalone server.
     pub ensemble: Option<EnsembleOptions>,
-    /// Receives the records of the audit log; `None`: no auditing.
+    /// The queue that receives the records of the audit log. `None` if auditing is off.
     pub audit: Option<Arc<audit::Queue>>,
     /// An injected fault that makes a chosen disk write or sync fail. Only for tests that run real processes.
     pub fault: Option<crate::rt::faulty::Fault>,
@@ -275,7 +275,7 @@ pub fn queued_bytes_max(shards: usize) -> usize {
     (QUEUED_BYTES_MAX.min(memory_for_waiting()) / shards).max(16 << 20)
 }
 
-/// The [`ShardOptions::held_bytes_max`] for this number of shards.
+/// Computes [`ShardOptions::held_bytes_max`], the limit for each shard, on a server that runs `shards` shards.
 pub fn held_bytes_max(shards: usize) -> usize {
     (memory_for_waiting() / shards).max(1 << 20)
 }
@@ -331,7 +331,7 @@ pub struct ShardOptions {
     pub drain_timeout: Duration,
     /// The allowed four-letter commands.
     pub words: admin::four_letter::Whitelist,
-    /// Whether an HTTP interface may ask for metrics.
+    /// Whether an HTTP interface is enabled. If so, it can query the shards for metrics.
     pub is_inspected: bool,
     /// Information for `conf`, `envi` and other commands.
     pub about: Arc<About>,
@@ -349,7 +349,8 @@ impl ShardOptions {
 pub struct SaslOptions {
     /// The users and their passwords.
     pub users: pipeline::auth::digest_md5::Users,
-    /// `allowSaslFailedClients`: a client whose login fails stays connected, unauthenticated, unless SASL is enforced.
+    /// Whether a client may stay connected after its SASL login has failed (`allowSaslFailedClients`). The client
+    /// remains unauthenticated. This option has no effect if SASL is enforced.
     pub failed_allowed: bool,
 }
 

@@ -86,7 +86,8 @@ fn plan_of(name: &str) -> Option<Plan> {
     Some(Plan { history: HistoryId(number(history)?), log_id: number(log_id)? })
 }
 
-/// Saves and verifies the snapshot file in `body`. `current` is the tree that it will replace.
+/// Reads an uploaded snapshot from `body`, verifies it, and saves it for `finish` to install. `current` is the tree
+/// that the snapshot will replace.
 ///
 /// # Errors
 /// If the upload fails or the file is invalid. The server's state is unchanged after an error.

@@ -191,7 +191,7 @@ pub fn how_to_read(options: &Options, trusts_empty: bool) -> folder::Options {
 /// this function records the export in the `origin` file.
 ///
 /// # Errors
-/// If our folder is in use or damaged, or the new files cannot be written.
+/// If this server's data folder is in use or damaged, or the new files cannot be written.
 pub fn export(
     options: &Options,
     old: &ApacheFolders,

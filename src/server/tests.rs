@@ -761,7 +761,7 @@ fn a_connection_whose_client_has_moved_is_closed() {
     servers.into_iter().for_each(Server::stop);
 }
 
-/// The status of a leader before its first transaction matches Apache's.
+/// A leader that has no transaction yet reports the same status as an Apache leader would.
 #[test]
 fn a_new_leader_reports_the_first_zxid_of_its_epoch() {
     let ensemble = Ensemble::builder(3).temporary().start().expect("starts");

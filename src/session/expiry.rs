@@ -46,7 +46,9 @@ impl ExpiryQueue {
         self.buckets.entry(bucket).or_default().push(id);
     }
 
-    /// Moves a session's deadline to `bucket`, which may be earlier or later.
+    /// Sets a session's deadline (`expires`) to `bucket`. If `bucket` is earlier than the session's current bucket
+    /// (`filed`), the session moves to `bucket` at once. Otherwise the session stays in its current bucket until that
+    /// bucket is due.
     pub(super) fn reschedule(&mut self, id: SessionId, expires: &mut u64, filed: &mut u64, bucket: u64) {
         *expires = bucket;
         if bucket < *filed {

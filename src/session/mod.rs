@@ -1,6 +1,8 @@
 //! The session table: timeouts, expiry, owning connections and passwords.
 //!
-//! It corresponds to Apache's `SessionTrackerImpl` and `ExpiryQueue`, but reads no clock: callers pass the time.
+//! The table corresponds to Apache's `SessionTrackerImpl` and `ExpiryQueue`. Unlike them, it reads no clock, so callers
+//! pass in the time.
+//!
 //! Invariants:
 //! - A [closing](Sessions::set_closing) session is never touched, reopened or given a new owner.
 //! - Every other session is in an expiry bucket that ends no later than the session's deadline. Deadlines are rounded
@@ -128,7 +130,8 @@ pub struct Sessions {
     by_id: HashMap<SessionId, Session, FixedState>,
     queue: ExpiryQueue,
     next_id: SessionId,
-    /// Allocates the session ids that encode a generation of the password key (see [`Sessions::take_keyed_id`]).
+    /// Allocates ids for sessions whose password is derived from the session key. Each id contains the key's generation
+    /// number (see [`Sessions::take_keyed_id`]).
     next_keyed: KeyedIds,
     duty: Duty,
     /// On a learner: the sessions touched since the last report.
@@ -142,7 +145,7 @@ pub struct Sessions {
 pub enum Duty {
     /// On a standalone server: the table expires sessions.
     Alone,
-    /// Leading: expires sessions, and records uncommitted changes so that they can be undone.
+    /// On a leader: the table expires sessions. It also records uncommitted changes, so that they can be undone.
     Leader,
     /// On a server that is following, observing or looking: the table expires no sessions. It only records which
     /// sessions were active, so that the server can report them to the leader.
@@ -293,7 +296,8 @@ impl Sessions {
     /// all of them.
     ///
     /// # Panics
-    /// If a later transaction that changed the table is already [committed](Self::committed).
+    /// If the journal no longer holds all changes after `zxid`. It drops each change once its transaction is
+    /// [committed](Self::committed).
     pub fn at(&self, zxid: Zxid) -> Vec<(SessionId, i32)> {
         let then = self.journal.before_all_after(zxid);
         let unchanged = self.iter().filter(|(id, _)| !then.contains_key(id));
@@ -359,7 +363,8 @@ impl Sessions {
         }
     }
 
-    /// Allocates an unused session id that encodes `generation`, the generation of the session password key.
+    /// Allocates an unused id for a session whose password is derived from the session key. The id contains
+    /// `generation`, the number that identifies this key.
     pub fn take_keyed_id(&mut self, generation: u8) -> SessionId {
         loop {
             let id = self.next_keyed.next(generation);
@@ -369,7 +374,8 @@ impl Sessions {
         }
     }
 
-    /// Adds a session, or touches an existing one (Apache's `trackSession`). Returns whether the session is new.
+    /// Adds a session, like Apache's `trackSession`. If the session already exists, restarts its timeout instead.
+    /// Returns whether the session is new.
     pub fn add(&mut self, id: SessionId, timeout_ms: i32, owner: Option<Owner>, now: Instant) -> bool {
         let expires = self.queue.bucket(now, timeout_ms);
         if let Some(session) = self.by_id.get_mut(&id) {

@@ -58,7 +58,7 @@ fn is_equal(right: &Password, given: &[u8]) -> bool {
         && given.iter().zip(right).fold(0, |differs, (given, right)| differs | (given ^ right)) == 0
 }
 
-/// Derives and checks session passwords. Without a key, it uses Apache's passwords.
+/// Derives and checks session passwords. If there is no session key, the passwords are computed as in Apache.
 #[derive(Clone, Copy, Debug)]
 pub struct Passwords(pub Option<SessionKey>);
 
@@ -77,7 +77,8 @@ impl Passwords {
     /// key. Later, a server that does not support keys joins, so the leader stops using the key. The client receives
     /// Apache's password the next time it reconnects.
     ///
-    /// The server cannot tell which of the two passwords the client holds, so it accepts both.
+    /// The server cannot tell whether the client still holds the derived password or has already received Apache's
+    /// password. So the server accepts both.
     pub fn accept(self, session: SessionId, given: &[u8]) -> bool {
         match self.0 {
             Some(key) if is_protected_by(&key, session) => is_equal(&keyed_password(&key, session), given),
@@ -89,7 +90,8 @@ impl Passwords {
     }
 }
 
-/// Whether the session accepts only the password derived from the key, and rejects Apache's password.
+/// Whether only the password derived from `key` is valid for this session. If so, a password computed with Apache's
+/// algorithm is rejected.
 fn is_protected_by(key: &SessionKey, session: SessionId) -> bool {
     key.stage == KeyStage::InUse && generation_of(session) == Some(key.generation)
 }
@@ -107,7 +109,7 @@ fn keyed_password(key: &SessionKey, session: SessionId) -> Password {
 /// releases of this server would create one only in the year 2048.
 const MARK: u64 = 0b01 << 54;
 const MARK_MASK: u64 = 0b11 << 54;
-/// Position of the six generation bits.
+/// The bit position, within a session id, of the six bits that hold the key's generation number.
 const GENERATION_SHIFT: u32 = 48;
 
 /// The key generation that was in use when this id was allocated, or `None` if the id encodes no generation.
@@ -187,7 +189,7 @@ mod tests {
         // After a restart, ids are higher than those of the previous run.
         let later = KeyedIds::new(first_id(ServerId(0xFE), WallTime(1_798_000_001_000))).next(1);
         assert!(later.0 > other.0 + 200_000);
-        // Ids from Apache and from earlier releases encode no generation.
+        // Session ids from Apache and from earlier releases do not contain a key's generation number.
         for ms in [0, 1_000_000_000, 200_000_000_000, 1_767_000_000_000, 1_798_000_000_000, 2_300_000_000_000] {
             assert_eq!(generation_of(first_id(ServerId(1), WallTime(ms))), None, "{ms}");
         }

@@ -162,7 +162,8 @@ pub trait Disk: Send {
     fn sync_directory(&mut self) -> Result<(), DiskError>;
     /// Starts an operation. [`Disk::wait`] returns its [`Completion`]. At most [`UNDER_WAY_MAX`] may be in flight.
     fn submit(&mut self, file: FileId, operation: Operation, token: u64) -> Result<(), DiskError>;
-    /// Like `submit`, for a directory operation. Both count toward the same limit.
+    /// Like `submit`, but starts a directory operation. Directory operations also count toward the limit
+    /// `UNDER_WAY_MAX`.
     fn submit_names(&mut self, operation: NameOperation, token: u64) -> Result<(), DiskError>;
     /// Collects completed operations into `done`. If `block` is true, the call first waits until an operation
     /// completes. Another thread can end this wait early, to give the calling thread new work.

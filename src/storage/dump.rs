@@ -149,7 +149,8 @@ pub fn scan_segment(bytes: &[u8], sequence: u64, show: &mut dyn FnMut(LogItem<'_
     sound
 }
 
-/// Finds the next frame header of this segment after `offset`. Returns its log id and position.
+/// Finds the first frame header after `offset` that belongs to this segment. Returns the header's log id and its
+/// position in the log.
 fn next_frame(bytes: &[u8], offset: usize, sequence: u64, log_id: Option<u64>) -> Option<(u64, Position)> {
     bytes.chunks_exact(BLOCK_LEN).enumerate().skip(offset / BLOCK_LEN + 1).find_map(|(index, block)| {
         let header = FrameHeader::decode(block)?;

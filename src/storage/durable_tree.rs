@@ -247,7 +247,7 @@ impl DurableTree {
     /// version plus one. This check rejects a writer that has not seen the current data.
     ///
     /// # Errors
-    /// See [`OperationError`]. Durability is guaranteed only on success.
+    /// See [`OperationError`]. The new data is guaranteed to be durable only if the call succeeds.
     pub fn set(&mut self, path: &str, data: &[u8], version: i32) -> Result<Stat, OperationError> {
         check_path(path)?;
         let (_, stat) = self.get(path)?;

@@ -58,7 +58,7 @@ use crate::ids::{Epoch, HistoryId, Zxid};
 
 /// Names of the two copies of the epoch file.
 pub const COPY_NAMES: [&str; 2] = ["epochs.1", "epochs.2"];
-/// Apache's name for the file that stores the highest epoch that this server has accepted.
+/// The name of Apache's file for the accepted epoch, which is the highest epoch that the server has accepted.
 pub const ACCEPTED_NAME: &str = "acceptedEpoch";
 /// Apache's name for the file with the epoch of the local history.
 pub const CURRENT_NAME: &str = "currentEpoch";
@@ -84,7 +84,8 @@ const EPOCH_MAX: u32 = i32::MAX as u32;
 /// The persistent election state of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Epochs {
-    /// The highest epoch promised to a leader.
+    /// The highest epoch that this server has accepted from a leader. By accepting it, the server promises not to
+    /// follow a leader of a lower epoch.
     pub accepted: Epoch,
     /// The epoch of the local history.
     pub current: Epoch,
@@ -162,7 +163,8 @@ pub fn is_epoch_file(name: &str) -> bool {
     COPY_NAMES.contains(&name) || matches!(name, HISTORY_NAME | ACCEPTED_NAME | CURRENT_NAME)
 }
 
-/// Reads the epochs and checks them against `last`, the last zxid of the local history (`QuorumPeer.loadDataBase`).
+/// Reads the saved epochs and checks them against `last`, the last zxid of the local history. Apache does this in
+/// `QuorumPeer.loadDataBase`.
 ///
 /// The epoch of `last` may be higher than the saved `current` epoch. Apache refuses to start in that state. This server
 /// starts, as long as the epoch of `last` does not exceed the saved `accepted` epoch.

@@ -41,7 +41,7 @@ pub enum StorageError {
         /// What was found and what was expected.
         what: String,
     },
-    /// A transaction of the log cannot be applied to the state before it.
+    /// A transaction in the log cannot be applied to the state that the earlier transactions produced.
     #[error("{file}: transaction {zxid} at offset {offset} cannot be applied: {what}")]
     Unusable {
         /// File name within the data directory.

@@ -39,7 +39,8 @@ pub struct ImageSource {
 }
 
 impl ImageSource {
-    /// `sessions` holds the sessions and their timeouts as of the last transaction of `version`.
+    /// Creates the source for a snapshot of `version`. `sessions` must list the sessions that existed at that version's
+    /// zxid, each with its timeout.
     pub fn new(version: Version, sessions: Vec<(SessionId, i32)>) -> Self {
         Self { records: LazyCell::new(Box::new(|| Records::new(version, sessions))), is_foreign: false }
     }

@@ -4,7 +4,7 @@
 //! makes all later operations fail, and [`SimDisk::crash_image`] builds a possible resulting disk:
 //! - Synced data survives.
 //! - Of each unsynced write, a seeded random subset of its 512-byte sectors survives.
-//! - Unsynced names and file lengths have either the old or the new value.
+//! - An unsynced change to a file's name or length either survives or is lost.
 //!
 //! Tests can also fail the n-th write or sync, fill the device and flip bits.
 //!
@@ -469,7 +469,8 @@ impl Device {
             Operation::Write { offset, block, durable } => {
                 let begun = self.begin(if *durable { "write-durable" } else { "write" }, &name, *offset);
                 if begun.is_err() {
-                    // The write was submitted before the power cut, so it may reach the medium.
+                    // The power is cut, so the write fails. But it was submitted before the cut, so its data may still
+                    // reach the disk.
                     self.interrupted.push((inode, *offset, block.bytes().to_vec()));
                 }
                 begun?;

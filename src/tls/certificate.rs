@@ -4,7 +4,7 @@
 //! This module also formats a certificate's subject as Java does (RFC 2253, `X500Principal.getName`). The formatted
 //! subject is the client's identity.
 //!
-//! The input comes from unauthenticated clients.
+//! The parser must not trust its input, because certificates come from clients that are not yet authenticated.
 
 use super::der::{Der, DerError, Item, oid_text, tag};
 

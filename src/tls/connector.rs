@@ -164,7 +164,7 @@ fn check_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Result
     Err(CertificateError::NotValidForNameContext { expected: name.to_owned(), presented }.into())
 }
 
-/// Whether a common name, which may begin with `*.`, matches `host`.
+/// Whether a certificate's common name (CN) matches `host`. The name may begin with the wildcard `*.`.
 pub(super) fn is_name_of(common: &str, host: &str) -> bool {
     match common.strip_prefix("*.") {
         Some(domain) => host.split_once('.').is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain)),

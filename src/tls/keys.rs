@@ -44,7 +44,8 @@ impl fmt::Debug for Identity {
     }
 }
 
-/// One or more keys. Each peer gets the first one whose signature scheme it supports.
+/// One or more private keys with their certificates. A handshake uses the first key that can sign with a scheme that
+/// the peer supports.
 #[derive(Debug)]
 pub struct Keys(Vec<Arc<CertifiedKey>>);
 

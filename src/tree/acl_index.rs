@@ -75,7 +75,7 @@ impl AclIndex {
     }
 }
 
-/// Merges adjacent equal entries and combines their permissions.
+/// Merges adjacent entries for which `is_same` is true. The merged entry gets the permissions of all of them.
 fn united<T>(mut entries: Vec<(T, Perms)>, is_same: impl Fn(&T, &T) -> bool) -> Box<[(T, Perms)]> {
     entries.dedup_by(|next, kept| {
         let is_same = is_same(&next.0, &kept.0);

@@ -49,7 +49,7 @@ impl AclEntry {
         Self { list, anyone, index }
     }
 
-    /// The permissions granted to an id of any scheme except `ip`.
+    /// The permissions that this ACL grants to the identity `scheme:id`. `scheme` must not be `ip`.
     pub fn of_name(&self, scheme: &str, id: &str) -> Perms {
         self.index.of_name(&self.list, scheme, id)
     }
@@ -190,7 +190,7 @@ impl Interner {
         id
     }
 
-    /// Decrements the reference count and removes the ACL at zero.
+    /// Decrements an ACL's reference count. Removes the ACL from the table when the count reaches zero.
     pub(super) fn release(&mut self, table: &mut AclTable, id: AclId) {
         if id == AclId::OPEN {
             return;

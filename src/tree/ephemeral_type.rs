@@ -25,7 +25,9 @@ pub struct OwnerOptions {
     /// Whether TTL znodes are enabled (`extendedTypesEnabled`). If not, an `ephemeralOwner` value that encodes a TTL is
     /// interpreted as a session id.
     pub extended_types: bool,
-    /// `emulate353TTLNodes`: with extended types, every negative owner except the container marker is read as a TTL.
+    /// Whether `ephemeralOwner` values are interpreted as in ZooKeeper 3.5.3 (`emulate353TTLNodes`). If so, every
+    /// negative value encodes a TTL, except the value that marks a container. This option has no effect without
+    /// `extended_types`.
     pub emulate_353: bool,
 }
 

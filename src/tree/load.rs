@@ -55,7 +55,8 @@ pub struct Part {
     /// For each ACL id: the number of znodes that use it, and the path of one of them. The path goes into the error if
     /// the ACL turns out to be unknown.
     lists: BTreeMap<AclId, (u64, SharedStr)>,
-    /// The kind, owner and path of ephemeral, container and TTL znodes, which are also indexed separately.
+    /// The kind, owner and path of each ephemeral, container or TTL znode. The tree keeps separate indexes of these
+    /// znodes.
     owned: Vec<(OwnerKind, i64, SharedStr)>,
     /// The first invalid path.
     pathless: Option<SharedStr>,

@@ -21,7 +21,8 @@
 //! Invariants, which the tests recompute from scratch:
 //! - Every znode except the root is listed by its parent, and every listed child exists.
 //! - The digest is the sum of the znode digests.
-//! - The indexes of ephemerals, containers and TTL znodes match the znodes' owners exactly.
+//! - Ephemerals, containers and TTL znodes each have an index. It lists exactly the znodes whose `ephemeralOwner` marks
+//!   them as that type.
 //! - The stored znode count and data size of each subtree equal the sums over its znodes.
 //! - Every ACL that a znode refers to is in the table.
 

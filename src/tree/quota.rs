@@ -37,7 +37,8 @@ pub(super) fn quota_subject(quota_path: &str) -> Option<&str> {
     quota_path.strip_prefix(QUOTA_ROOT).filter(|path| path.starts_with('/'))
 }
 
-/// Quota limits or usage, as named numbers. A missing number means -1 (no limit).
+/// The limits of a quota, or its current usage, in the form `name=number`. A missing number counts as -1, which means
+/// no limit.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct StatsTrack<'a> {
     /// `count`: the number of znodes, including the znode that has the quota. In a limits znode, this is the soft
@@ -49,7 +50,7 @@ pub struct StatsTrack<'a> {
     pub count_hard_limit: Option<i64>,
     /// The hard limit on the total data size (`byteHardLimit`).
     pub byte_hard_limit: Option<i64>,
-    /// The numbers whose names this server does not recognize. They are preserved unchanged.
+    /// The `name=number` pairs with a name that this server does not recognize. They are preserved unchanged.
     others: BTreeMap<Cow<'a, str>, i64>,
 }
 

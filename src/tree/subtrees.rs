@@ -32,7 +32,7 @@ pub(super) const fn weight(path: &str) -> u64 {
     1 + path.len() as u64 / 256
 }
 
-/// A number of znodes, the total size of their data in bytes, and their total [`weight`].
+/// The totals for a set of znodes: their count, the size of their data in bytes, and their [`weight`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Usage {
     pub(super) znodes: u32,
@@ -78,7 +78,8 @@ struct Total {
     usage: Usage,
 }
 
-/// The totals of the writer's newest state, indexed by [`SubtreeId`].
+/// The `Total` of each subtree, indexed by [`SubtreeId`]. The totals describe only the newest state of the tree, which
+/// the writer edits.
 #[derive(Default)]
 pub(super) struct Subtrees {
     totals: Vec<Total>,

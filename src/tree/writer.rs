@@ -99,7 +99,8 @@ pub enum Tables {
     Data,
     /// Watches set by getChildren, and non-recursive persistent watches.
     Child,
-    /// Data watches fire first. Child watches follow, but only for watchers that were not notified yet.
+    /// Both kinds of watches. Data watches fire first, then child watches. A watcher that has both kinds is notified
+    /// only once.
     DataThenChild,
 }
 
@@ -230,7 +231,7 @@ impl Tree {
         self.heap.stats()
     }
 
-    /// Ends a batch and returns a version of the current state.
+    /// Ends the current batch of writes, and returns the resulting tree as an immutable version.
     ///
     /// Also frees replaced map nodes that no version needs. One call examines at most `RECLAIM_MIN` nodes plus twice
     /// the number that this batch has replaced. That is enough to keep up with the writes. The limit prevents a long
@@ -318,8 +319,8 @@ impl Tree {
         applied
     }
 
-    /// Applies a transaction's change to the session password key ([`KeyChange::of_record`]). Call it together with
-    /// [`Self::apply`].
+    /// Applies a transaction's change to the session password key (see [`KeyChange::of_record`]). [`Self::apply`] does
+    /// not change the key, so call both methods for such a transaction.
     pub fn change_session_key(&mut self, change: KeyChange) {
         self.head.session_key = match change {
             KeyChange::Set(key) => Some(key),
@@ -657,7 +658,7 @@ impl Tree {
         self.write_usage(&stats_path(subject), &StatsTrack::of_usage(count, bytes).to_string());
     }
 
-    /// Registers a quota and computes its usage while loading a snapshot.
+    /// Registers the quota of the znode `subject` and computes its usage. Called while a snapshot is being loaded.
     pub(super) fn load_quota(&mut self, subject: &str) {
         self.recount_quota(subject);
         self.list_quota(subject);

@@ -152,7 +152,7 @@ impl Znode {
         (self.kind() == OwnerKind::Ttl).then(|| ephemeral_type::ttl_of_owner(self.stat.ephemeral_owner))
     }
 
-    /// The names of its children, in no particular order.
+    /// The names of this znode's children, in no particular order.
     pub fn children(&self) -> impl Iterator<Item = &str> {
         self.children.iter().map(Entry::key)
     }
@@ -185,7 +185,7 @@ impl Znode {
         self.children.look_ahead(&names.map(|name| ChildName::hash(name, seed)));
     }
 
-    /// How many children it has.
+    /// The number of this znode's children.
     pub fn num_children(&self) -> usize {
         self.children.len()
     }

@@ -22,10 +22,11 @@ use super::{
     WatchTable, Watcher,
 };
 
-/// A set of a burst's events. Bit 0 is the first event.
+/// A bit set that selects some of the events in a burst. Bit 0 stands for the burst's first event.
 pub type Events = u128;
 
-/// The positions of `events` in their burst, in order.
+/// Iterates over the bits that are set in `events`, lowest first. Each bit number is the position of one event in the
+/// burst.
 pub fn positions(mut events: Events) -> impl Iterator<Item = usize> {
     iter::from_fn(move || {
         let at = (events != 0).then(|| events.trailing_zeros() as usize)?;
@@ -92,7 +93,8 @@ impl ByMode {
 }
 
 impl Touched {
-    /// The modes of the one-shot watches that these events trigger and thereby remove.
+    /// The kinds of one-shot watch (data, child) that this path's events trigger. Such watches are removed when they
+    /// fire.
     fn spent(&self) -> Modes {
         (if self.data != 0 { DATA_ONCE } else { 0 }) | (if self.child != 0 { CHILD_ONCE } else { 0 })
     }
@@ -133,7 +135,8 @@ impl Fired {
             self.give(by_mode.heard_by(modes), watchers.words(), heard);
             return modes;
         }
-        // Consecutive watchers often have the same modes, so reuse the previous result.
+        // Consecutive watchers often have the same modes. The loop therefore looks up the events only when the modes
+        // change.
         let (mut modes, mut events, mut all_modes) = (0, 0, 0);
         for word in watchers.words() {
             if word & ALL != modes {
@@ -168,7 +171,7 @@ impl Fired {
         self.watchers.push((watcher, 0));
     }
 
-    /// Increments the watcher count of every event in the bit set `events`.
+    /// For each event in the bit set `events`, adds 1 to that event's number of watchers.
     fn increment(&mut self, events: Events) {
         let mut carry = events;
         for digit in &mut self.digits {
@@ -210,7 +213,7 @@ impl Burst {
         is_watched
     }
 
-    /// Adds `event` to each watched ancestor of `path`.
+    /// Records `event` for each ancestor of `path` that is being watched.
     ///
     /// Looking up ancestors in `table` is slow, so the burst remembers the results. Each watched ancestor gets a link
     /// to the next watched ancestor above it (`Touched::above`). The search goes from `path` towards the root. Once the

@@ -158,7 +158,7 @@ impl WatcherType {
     }
 }
 
-/// Counts of the data watches, which is what `wchs` shows.
+/// The statistics that `wchs` shows. They cover only data watches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct WatchSummary {
     /// Watchers with at least one data watch.
@@ -190,7 +190,7 @@ const fn long_bytes(path: &str) -> usize {
 #[derive(Clone, Debug)]
 pub struct WatchTable {
     paths: Paths,
-    /// The watched paths, indexed by watcher.
+    /// One entry per watcher, at the watcher's index. Each entry records which paths that watcher watches.
     left: Vec<Left>,
     data_watches: usize,
     child_watches: usize,
@@ -223,7 +223,7 @@ const fn path_units(path: &str) -> u32 {
     (path.len() / PATH_UNIT_BYTES) as u32
 }
 
-/// How much a set of watched paths adds to a watcher's usage counters.
+/// How much a watcher's usage counters grow when it watches a set of paths.
 #[derive(Clone, Copy, Default)]
 struct Weight {
     paths: u32,
@@ -492,7 +492,7 @@ impl WatchTable {
         None
     }
 
-    /// The data watches by watcher, as `wchc` shows them.
+    /// The paths of the data watches, grouped by watcher, as `wchc` shows them.
     pub fn by_watcher(&self) -> impl Iterator<Item = (Watcher, Vec<&str>)> {
         self.left.iter().zip(0..).filter_map(|(left, index)| {
             let watcher = Watcher(index);

@@ -240,7 +240,7 @@ impl Paths {
         self.entries.get(position..).unwrap_or_default().iter().map(|entry| (&*entry.path, &entry.watchers))
     }
 
-    /// Removes the path of a slot if it has no watchers.
+    /// Removes the path that is stored in `slot`, unless that path still has watchers.
     pub(super) fn release_if_unwatched(&mut self, slot: PathSlot) {
         if self.watchers(slot).is_empty() {
             self.release(IndexEntry { slot, hash: self.hash(self.path(slot)) });

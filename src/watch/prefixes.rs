@@ -28,7 +28,7 @@ pub(super) struct Prefixes {
 struct LongPath {
     /// Identifies the path. Unlike a slot, an id is never reused for another path.
     id: u64,
-    /// The id of a path that is a prefix of this one.
+    /// The id of a shorter watched path that is known to be a prefix of this path.
     prefix: Cell<Option<u64>>,
 }
 

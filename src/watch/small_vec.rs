@@ -3,7 +3,7 @@
 
 /// The inline capacity.
 pub(super) const FEW: usize = 4;
-/// Marks an unused inline position. It cannot be stored as a value.
+/// Marks an unused position in the inline array. The list therefore cannot hold this number as an element.
 pub(super) const FREE: u32 = u32::MAX;
 
 /// A list of `u32`, stored inline (`Few`) or on the heap (`Many`). In `Few`, the unused positions always come last.

@@ -232,7 +232,7 @@ struct Model {
 }
 
 impl Model {
-    /// Returns whether there was such a watch.
+    /// Removes the watches of this kind for `key`. Returns whether there were any.
     fn remove(&mut self, key: &(String, Watcher), kind: WatcherType) -> bool {
         let (data, child): (&[u8], &[u8]) = match kind {
             WatcherType::Children => (&[], &[0]),
@@ -418,7 +418,7 @@ fn a_watcher_can_be_dropped_incrementally() {
     assert!(table.is_empty() && table.left.is_empty() && table.paths.is_empty());
 }
 
-/// Apache's rule holds at any path length: only recursive watches fire for descendants.
+/// A recursive watch fires for a change to a descendant, as in Apache, even if the descendant's path is very long.
 #[test]
 fn recursive_watches_on_ancestors_of_long_paths_fire() {
     let mut table = table();

@@ -109,7 +109,7 @@ impl<'a> Acl<'a> {
         Ok(Self { perms, id: Id { scheme, id } })
     }
 
-    /// How many bytes an entry for this identity takes.
+    /// The encoded size of an ACL entry for `id`, in bytes.
     pub fn len_with(id: &Id<'_>) -> usize {
         4 + id.encoded_len()
     }

@@ -66,7 +66,8 @@ pub struct ConnectResponse {
     pub session: SessionId,
     /// The session's password.
     pub password: Password,
-    /// Whether this server is read-only. The byte is omitted if the client's request omitted it.
+    /// Whether this server is read-only. `None` leaves this flag out of the response. The server uses `None` if the
+    /// client's request had no read-only flag.
     pub read_only: Option<bool>,
 }
 

@@ -36,7 +36,7 @@ pub const NOTIFICATION_VERSION: i32 = 2;
 /// connection open. After any other error, the caller must close the connection.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum ElectionDecodeError {
-    /// The first number is negative but not a known handshake version.
+    /// The handshake version is unknown. If the first number of a handshake is negative, that number is the version.
     #[error("unknown handshake version {0}")]
     HelloVersion(i64),
     /// The length field of the addresses in a handshake is out of range.
@@ -229,7 +229,8 @@ impl ServerState {
 pub struct Notification {
     /// The sender's state.
     pub state: ServerState,
-    /// The sender's candidate or leader. An observer that is looking sends `i64::MIN`.
+    /// The server that the sender votes for, or its leader if it already has one. An observer that is looking for a
+    /// leader sends `i64::MIN`.
     pub leader: ServerId,
     /// The last zxid in the log of the server named in `leader`. -1 means that this candidate has lost its data and
     /// must not be trusted.
@@ -241,7 +242,8 @@ pub struct Notification {
     /// The version of the message format. It is 0 for messages from ZooKeeper 3.4 and earlier (see the table at
     /// `decode`).
     pub version: i32,
-    /// The text of the sender's configuration (`quorum::Membership::parse_text`). `None` in version 1 and earlier.
+    /// The sender's configuration, in the text format that `quorum::Membership::parse_text` reads. `None` if the
+    /// message format is version 1 or earlier.
     pub config: Option<String>,
 }
 
@@ -280,7 +282,8 @@ impl Notification {
             let length = reader.i32().map_err(short)?;
             let len = usize::try_from(length).map_err(|_| ElectionDecodeError::ConfigLength(length))?;
             let text = reader.bytes(len).map_err(|_| ElectionDecodeError::ConfigLength(length))?;
-            // Always UTF-8 (ZOOKEEPER-4787): the platform's charset would garble host names between machines.
+            // Always decode the text as UTF-8 (ZOOKEEPER-4787). Default charsets can differ between machines, so using
+            // them would garble host names.
             config = Some(String::from_utf8_lossy(text).into_owned());
         }
         // Validate the state last, so that a truncated message is reported as too short even if its state is invalid.

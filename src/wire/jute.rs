@@ -10,7 +10,7 @@ use thiserror::Error;
 /// The reason why a record cannot be decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum DecodeError {
-    /// The input ends within the record.
+    /// The input ends before the record is complete.
     #[error("the record ends too early")]
     UnexpectedEnd,
     /// A length below -1.

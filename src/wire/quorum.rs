@@ -1,5 +1,5 @@
-//! The packets between a leader and its learners (Apache's `QuorumPacket` and `LearnerInfo`; `Leader` defines the
-//! types).
+//! The packets between a leader and its learners. They correspond to Apache's `QuorumPacket` and `LearnerInfo`. Apache
+//! defines the packet types in its class `Leader`.
 //!
 //! The packets are encoded in jute and have no length prefix. So a packet's end can be found only by parsing its
 //! fields. [`PacketReader`] does this: it takes bytes from the socket and returns complete packets.
@@ -77,7 +77,7 @@ packet_types! {
     INFORM = 8;
     /// Leader to follower: commit the proposed configuration and activate it.
     COMMITANDACTIVATE = 9;
-    /// Leader to learner: marks the end of the history with which the new epoch starts.
+    /// Leader to learner: the leader has now sent its whole history. The new epoch starts from that history.
     NEWLEADER = 10;
     /// Follower to leader: the first packet, which identifies the follower.
     FOLLOWERINFO = 11;
@@ -85,7 +85,7 @@ packet_types! {
     UPTODATE = 12;
     /// Leader to learner: the missing transactions follow.
     DIFF = 13;
-    /// Leader to learner: truncate the log after this zxid.
+    /// Leader to learner: remove all log records that come after this zxid.
     TRUNC = 14;
     /// Leader to learner: a whole snapshot follows.
     SNAP = 15;
@@ -205,7 +205,8 @@ impl LearnerInfo {
     }
 }
 
-/// A marker that is appended after the history id if [`LearnerInfo::ends_in_steps`] is true.
+/// A learner sends this marker after its history id to say that it supports closing a session in several transactions.
+/// See [`LearnerInfo::ends_in_steps`].
 const ENDS_IN_STEPS: i32 = i32::from_be_bytes(*b"zoo2");
 
 /// The data of LEADERINFO. Apache servers send only the protocol version and ignore trailing bytes.
@@ -299,7 +300,8 @@ impl ForwardedRequest {
     }
 }
 
-/// The data of a reply to PING: recently active sessions, each with its timeout in milliseconds.
+/// Encodes the data of a learner's reply to PING. The data lists the recently active sessions, each with its timeout in
+/// milliseconds.
 pub fn touches_to_bytes(touches: &[(SessionId, i32)]) -> Bytes {
     let mut out = Vec::with_capacity(12 * touches.len());
     for (session, timeout_ms) in touches {
@@ -402,7 +404,7 @@ pub struct PacketReader {
     oversized: Option<Oversized>,
 }
 
-/// Length of the fields before the data.
+/// The length in bytes of a packet's header: its type, its zxid and the length of its data.
 const HEAD: usize = 16;
 
 impl PacketReader {
@@ -625,7 +627,7 @@ mod tests {
             reader.push(&head(len));
             assert_eq!(reader.next_packet(), Err(DecodeError::BadLength(wanted)));
         }
-        // Even a valid length allocates no memory until the bytes arrive.
+        // The reader allocates memory only as the data arrives, even if the packet announces a valid length.
         let mut reader = PacketReader::new(usize::MAX);
         reader.push(&head(i32::MAX));
         assert_eq!(reader.next_packet(), Ok(None));

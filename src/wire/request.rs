@@ -22,7 +22,8 @@ pub struct CreateRequest<'a> {
     pub acl: AclList<'a>,
     /// The numeric value of Apache's `CreateMode`.
     pub flags: i32,
-    /// Milliseconds without a change after which a TTL znode may be deleted. -1 for other znodes.
+    /// The time to live in milliseconds, or -1 if this is not a TTL znode. A TTL znode may be deleted once it has not
+    /// changed for this long.
     pub ttl_ms: i64,
 }
 
@@ -186,7 +187,7 @@ impl<'a> PathKindRequest<'a> {
 /// `setWatches` and `setWatches2`: restores the watches of a reconnecting client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SetWatchesRequest<'a> {
-    /// The last zxid that the client has seen. Watches on znodes changed since then fire immediately.
+    /// The last zxid that the client has seen. If a watched znode has changed since then, its watch fires immediately.
     pub relative_zxid: Zxid,
     /// Data watches.
     pub data: Vec<Cow<'a, str>>,
@@ -231,7 +232,8 @@ pub struct ReconfigRequest<'a> {
     pub joining: Option<Cow<'a, str>>,
     /// Comma-separated ids of the servers that leave.
     pub leaving: Option<Cow<'a, str>>,
-    /// The complete new membership, separated by newlines or commas. Overrides `joining` and `leaving`.
+    /// The complete new membership, as entries separated by newlines or commas. If this field is set, `joining` and
+    /// `leaving` are ignored.
     pub members: Option<Cow<'a, str>>,
     /// The expected version of the current configuration, or -1 for any.
     pub from_version: i64,

@@ -26,7 +26,7 @@ pub type Secret = [u8; 16];
 /// this value. Each session id contains the generation of the key that was in use when the id was chosen.
 pub const GENERATIONS: u8 = 64;
 
-/// Whether the members of an ensemble use a key.
+/// Whether the ensemble still derives session passwords from a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum KeyStage {
     /// All members know the key, and new sessions get passwords derived from it.
@@ -43,7 +43,8 @@ pub struct SessionKey {
     pub secret: Secret,
     /// The key's number, which is less than [`GENERATIONS`].
     pub generation: u8,
-    /// Whether the key is in use or has been withdrawn.
+    /// Whether the ensemble still derives passwords from this key. It stops doing so when a server without key support
+    /// joins.
     pub stage: KeyStage,
 }
 
@@ -58,13 +59,14 @@ impl fmt::Debug for SessionKey {
 pub enum KeyChange {
     /// Replaces the current key with this one.
     Set(SessionKey),
-    /// Withdraws the current key, regardless of its generation.
+    /// Takes the current key out of use, whichever key that is.
     Withdraw,
 }
 
-/// The error code that marks an error transaction as an activation of the session password key.
+/// An error transaction with this code reports no failure. It tells the members to start using the session password
+/// key.
 pub const KEY_IN_USE: ErrorCode = ErrorCode(-9001);
-/// The error code that marks an error transaction as a withdrawal of the session password key.
+/// An error transaction with this code reports no failure. It tells the members to stop using the session password key.
 pub const KEY_WITHDRAWN: ErrorCode = ErrorCode(-9002);
 
 /// The offset of the key in a transaction record. The key follows the header, the body and the digest. The body is
@@ -102,20 +104,21 @@ impl SessionKey {
         Some(Self { secret: *rest.first_chunk()?, generation: head[1] % GENERATIONS, stage })
     }
 
-    /// Appends the key to a `createSession` or error record that begins at offset `start` of `record`.
+    /// Appends the key to a `createSession` record or an error record. The buffer `record` must hold that record from
+    /// offset `start` onwards.
     pub fn append_to(self, record: &mut Vec<u8>, start: usize) {
         // If the record has no digest, fill the digest's place with zeros. They decode as version 0: "no digest".
         record.resize(start + OFFSET, 0);
         record.extend_from_slice(&self.to_bytes());
     }
 
-    /// Encodes the key as an ACL for a snapshot.
+    /// Encodes the key as an ACL, which is the form in which a snapshot stores it.
     pub fn to_list(self) -> AclList<'static> {
         let digits: String = self.to_bytes().iter().map(|byte| format!("{byte:02x}")).collect();
         AclList::from_entries([Acl { perms: Perms(0), id: Id::new(SCHEME, digits) }].iter())
     }
 
-    /// Whether this ACL from a snapshot encodes a session key instead of a znode's permissions.
+    /// Whether this ACL holds a session key. A snapshot stores the key in an extra ACL that no znode uses.
     pub fn is_in_list(list: &AclList<'_>) -> bool {
         list.iter().any(|acl| acl.id.scheme == SCHEME)
     }

@@ -120,11 +120,11 @@ pub enum Txn<'a> {
         /// The znode's ACL version (`aversion`) after the change.
         version: i32,
     },
-    /// A version was checked, within a multi.
+    /// A `check` operation of a multi, which verified a znode's version.
     Check {
         /// The znode's path.
         path: Cow<'a, str>,
-        /// The checked version plus one, as Apache writes it.
+        /// The version that was checked, plus one. Apache also adds one when it writes this field.
         version: i32,
     },
     /// The request was rejected. It still consumes a zxid.

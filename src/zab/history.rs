@@ -2,9 +2,10 @@
 //! missed (Apache's `ZKDatabase.committedLog`).
 //!
 //! Invariants:
-//! - Records are contiguous ([`follows`]).
+//! - The records have no gaps: each zxid directly follows the previous one, as [`follows`] defines it.
 //! - `base` is the zxid just before the first record, so the ring has everything after `base`.
-//! - `last_processed` is the tree's zxid: the last record, or the start of a later epoch.
+//! - `last_processed` is the tree's zxid, which is normally the zxid of the last record. When a new epoch starts,
+//!   `last_processed` advances to `(epoch, 0)`.
 //!
 //! A correct history has no gaps. If a new record does not directly follow the last one, the ring is emptied, so that
 //! no DIFF can pass the gap on to a learner (ZOOKEEPER-4925, ZOOKEEPER-4352).

@@ -32,8 +32,9 @@
 //!
 //! When [`LearnerAction::Abandon`] interrupts a synchronization, these rules apply:
 //! - The caller discards a partly received snapshot.
-//! - The caller waits for a pending truncation or installation, then uses the state on disk.
-//! - Appended records stay. The last durable one is the last zxid for the next term.
+//! - The caller lets a pending truncation or snapshot installation finish, and then uses the state on disk.
+//! - Records that were already appended stay in the log. The learner starts the next term from the zxid of the last
+//!   durable record.
 //! - The tree keeps every record that a `Commit` applied. If a later `Truncate` removes such a record, the caller
 //!   rebuilds the tree from disk.
 //!
@@ -49,7 +50,8 @@
 //! - `history`: the last committed records, from which a DIFF is made.
 //! - `leader`: `discovery` (epochs), `sync` (DIFF, TRUNC or SNAP), `catch_up` (committed records until NEWLEADER),
 //!   `broadcast` (proposals, acks, commits, syncs), `link`.
-//! - `learner`: `handshake`, `sync` (until UPTODATE), `follow` (afterwards).
+//! - `learner`: `handshake` registers with the leader, and `sync` synchronizes with it until UPTODATE. After that,
+//!   `follow` handles the leader's proposals and commits.
 //!
 //! # Reconfiguration
 //!
@@ -161,7 +163,7 @@ pub struct Options {
     pub epoch_patience_ms: u64,
     /// For a leader: how to treat servers that are in no configuration.
     pub strangers: Strangers,
-    /// `zookeeper.forceSnapshotSync` of a leader: always send a snapshot.
+    /// For a leader: whether to synchronize every learner by sending a snapshot (`zookeeper.forceSnapshotSync`).
     pub force_snapshot_sync: bool,
     /// For a learner: whether to force the leader to send a snapshot. The learner then hides its own history from the
     /// leader. Set this flag when you reconnect to the same leader after a [`LearnerAction::Abandon`] that asked for a
@@ -259,7 +261,7 @@ impl Options {
     /// (`SyncedLearnerTracker.addAck`). Counting the observer is safe, because it saves its accepted epoch and its
     /// history as durably as a follower does.
     ///
-    /// If it is a voter in the committed configuration, it does not count.
+    /// The observer does not count if the committed configuration lists it as a voter.
     fn decides_term(&self, server: ServerId, is_observer: bool) -> bool {
         self.is_participant(server) && !(is_observer && self.membership.is_participant(server))
     }

@@ -1,4 +1,4 @@
-//! Builds Grafana panels in the JSON format of its dashboards.
+//! Builds dashboard panels in Grafana's JSON format.
 
 use serde_json::{Value, json};
 

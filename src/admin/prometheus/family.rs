@@ -38,7 +38,8 @@ pub(super) enum Value {
 pub(super) struct Summary {
     pub(super) count: u64,
     pub(super) sum: f64,
-    /// Each quantile with its value, which is NaN if the window is empty.
+    /// Each quantile with its value. The quantiles cover only the last eight to ten minutes. A value is NaN if nothing
+    /// was recorded in that time.
     pub(super) quantiles: Vec<(f64, f64)>,
 }
 

@@ -15,7 +15,7 @@ const CLASSIC_BOUNDS: [f64; 19] = [
 /// The resolution of native histograms: 2^3 buckets for each power of two, so each is 9% wider than the one before.
 pub(super) const SCHEMA: i32 = 3;
 
-/// The clock's resolution. Shorter times count in the zero bucket of a native histogram.
+/// The clock's resolution, in seconds. A native histogram counts shorter durations in its zero bucket.
 pub(super) const ZERO_THRESHOLD: f64 = 1e-6;
 
 /// One series of latencies, as a classic and as a native histogram.
@@ -49,7 +49,7 @@ impl Histogram {
         histogram
     }
 
-    /// Adds `count` values of `seconds` each. The caller must add values in ascending order.
+    /// Records `count` samples that each have the latency `seconds`. The caller must add latencies in ascending order.
     fn add(&mut self, seconds: f64, count: u64) {
         self.classic.iter_mut().filter(|(bound, _)| seconds <= *bound).for_each(|(_, total)| *total += count);
         if seconds < ZERO_THRESHOLD {

@@ -16,7 +16,8 @@ use crate::time::Instant;
 
 const LENGTH: Duration = Duration::from_mins(10);
 
-/// Periodic copies of all summaries, from which the quantiles of the sliding window are computed.
+/// A sliding time window for the quantiles of the summary metrics. It saves a copy of all summaries periodically, and
+/// computes the quantiles from these copies.
 #[derive(Debug)]
 pub struct Window {
     /// The saved copies other than `newest`, oldest first.

@@ -87,7 +87,7 @@ pub(super) struct ReportArgs {
 /// The kind of load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Workload {
-    /// getData requests on the keys
+    /// getData requests on the keys (the benchmark's znodes; --keys sets their number)
     Get,
     /// setData of keys
     Set,
@@ -208,7 +208,8 @@ pub(super) struct LoadArgs {
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1_000_000), help_heading = "Work")]
     pub(super) children: u32,
 
-    /// For watch: number of watching connections; one more connection writes. Replaces --connections.
+    /// For the watch workload: number of connections that set watches. One additional connection writes. This option
+    /// replaces --connections.
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1_000_000), help_heading = "Work")]
     pub(super) watchers: u32,
 

@@ -86,7 +86,7 @@ impl Op {
 pub(super) struct Slot {
     /// Start of the latency measurement, in nanoseconds since the run began.
     pub(super) since: u64,
-    /// A value for the workload's use, usually the key.
+    /// A value that the workload needs again when the response arrives. Usually it is the number in the znode's name.
     pub(super) key: u32,
     pub(super) op: Op,
 }
@@ -119,7 +119,7 @@ pub(super) struct Connection {
     /// A ring buffer of the outstanding requests. The next free slot is at index `sent`, and the oldest request is at
     /// index `answered`, both modulo the buffer's length.
     slots: Box<[Slot]>,
-    /// Maximum number of slots in use.
+    /// The maximum number of requests that may be outstanding at once.
     outstanding_max: u64,
     sent: u64,
     answered: u64,

@@ -88,7 +88,7 @@ impl Keys {
         }
     }
 
-    /// Returns true with a probability of `percent` in 100.
+    /// Returns true with the given probability, in percent.
     pub(super) fn percent(&mut self, percent: u32) -> bool {
         self.random.below(100) < percent
     }

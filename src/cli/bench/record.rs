@@ -27,7 +27,7 @@ pub(super) fn histogram() -> Histogram<u64> {
 /// One thread's report for one second.
 #[derive(Clone, Debug)]
 pub(super) struct Second {
-    /// The second of the measurement that this report covers, as an index.
+    /// The index of the one-second interval that this report covers, counted from the start of the measurement.
     pub(super) number: u64,
     /// Whether this one-second interval is complete. If not, another report for the same interval may follow.
     pub(super) is_whole: bool,

@@ -36,7 +36,8 @@ impl Layout {
         Self { scratch: format!("{root}/{scratch}"), root, pattern: Pattern::new(args.data as usize) }
     }
 
-    /// The path template of a key. Placeholder 0 stands for the key's number.
+    /// The path template for the keys, which are the znodes that the benchmark works on. When a request is built, the
+    /// key's number replaces the placeholder `PLACES[0]`.
     pub(super) fn key(&self) -> String {
         format!("{}/k{}", self.root, PLACES[0])
     }
@@ -46,7 +47,7 @@ impl Layout {
         self.key().replace(PLACES[0], std::str::from_utf8(&digits(number)).expect("digits are ASCII"))
     }
 
-    /// The path template of a key's child. Placeholder 1 stands for the child's number.
+    /// The path template of a key's child. The placeholder `PLACES[1]` marks where the child's number is filled in.
     pub(super) fn key_child(&self) -> String {
         format!("{}/c{}", self.key(), PLACES[1])
     }
@@ -72,7 +73,7 @@ impl Layout {
 /// Builds the template of a create request. `path` contains up to two placeholders, which each request later fills with
 /// numbers. For example, placeholder 0 gets a key's number, and placeholder 1 gets the number of that key's child.
 ///
-/// The znode's data starts with a placeholder too. `place` (0 or 1) selects which one.
+/// The znode's data also starts with one of these two placeholders. `place` is the index of that placeholder, 0 or 1.
 pub(super) fn create(path: &str, pattern: &Pattern, place: usize, mode: CreateMode) -> Template {
     let data = pattern.with_place(place);
     Template::new(OpCode::CREATE, |out| {
@@ -122,7 +123,7 @@ pub(super) struct Requests {
     multi: Template,
     create: Template,
     delete: Template,
-    /// The numbers of the znodes that the current multi request writes.
+    /// The keys that the current multi request writes. Each key is identified by the number in its path.
     numbers: Vec<u32>,
     /// The expected prefix of the path in a create response. The rest of the path is `<connection>/<number>`.
     child_head: Vec<u8>,

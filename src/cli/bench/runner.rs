@@ -258,7 +258,8 @@ impl<'a> Runner<'a> {
         numbers: impl Fn(&Worker, u32) -> Numbers,
     ) -> Result<(), Failure> {
         let done = AtomicU64::new(0);
-        // A signal stops the creation of znodes, but not their removal.
+        // A signal such as Ctrl-C interrupts the creation of znodes. It does not interrupt their removal, so that the
+        // cleanup finishes.
         let stop = if op == Op::Create { Arc::clone(&self.stop) } else { Arc::new(AtomicBool::new(false)) };
         let mut works = Vec::new();
         for (thread, worker) in self.workers.iter().enumerate() {
@@ -533,7 +534,8 @@ impl<'a> Runner<'a> {
         }
         if args.workload.wants_parents() && made.has_scratch {
             if args.workload == Workload::Ephemeral {
-                // Remaining ephemeral znodes would block deleting their parents. Closing the sessions deletes them.
+                // A parent cannot be deleted while it still has ephemeral children. So close the sessions first, which
+                // deletes those children.
                 self.close_sessions()?;
                 self.all(u64::MAX, true, |_| Opening)?;
             }
@@ -583,7 +585,7 @@ impl<'a> Runner<'a> {
 
     /// Closes all sessions, including the control session.
     fn close(mut self) {
-        // The run is over: sessions that cannot be closed now will expire.
+        // Ignore errors, because the run is over. A session that cannot be closed now will expire by itself.
         let _ = self.close_sessions();
         self.control.close();
     }

@@ -36,7 +36,8 @@ struct Secured {
 }
 
 impl Socket {
-    /// Wraps a stream that is connecting to the host with index `server`.
+    /// Wraps a stream whose connection is still being established. `server` is the index of the target host, and
+    /// selects the host name for TLS.
     pub(super) fn new(stream: TcpStream, tls: Option<&Tls>, server: usize) -> io::Result<Self> {
         let Some(tls) = tls else { return Ok(Self { stream, tls: None }) };
         let session = Session::connect(&tls.connector, &tls.names[server]).map_err(invalid)?;

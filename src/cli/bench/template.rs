@@ -7,7 +7,7 @@ use crate::wire::header::{RequestHeader, Xid};
 use crate::wire::jute::put_frame;
 use crate::wire::op::OpCode;
 
-/// The fixed number of decimal digits of each number in paths and data.
+/// Every number in a path or in data is written with exactly this many decimal digits.
 pub(super) const DIGITS: usize = 9;
 
 /// The largest number that fits in a placeholder.

@@ -1,4 +1,5 @@
-//! Watch fan-out: many connections watch one znode, one connection sets it.
+//! A workload that measures watch fan-out. Many connections watch the same znode, and one connection (the writer)
+//! changes its data.
 //!
 //! The workload runs in rounds. A round begins when all watches are set. The writer sets the znode, and each watcher
 //! receives the event and sets a new watch. Event latency is measured from the time the setData was sent. In a
@@ -27,7 +28,8 @@ pub(super) struct Watch {
     get: Template,
     set: Template,
     path: String,
-    /// The time from which the latency of the last setData request is measured.
+    /// The time at which the last setData request was sent. In a fixed-rate run, it is the time at which the request
+    /// was due. The latency of the resulting watch events is measured from this time.
     set_since: Option<u64>,
 }
 

@@ -64,7 +64,8 @@ pub(super) trait Work {
         After::Go
     }
 
-    /// Called before a connection opens a new session (churn workloads only).
+    /// Called before a connection opens a new session. This happens only in churn workloads, which keep opening and
+    /// closing sessions.
     fn begins(&mut self, _connection: &mut Connection) {}
 
     /// Called when a connection is lost.
@@ -87,7 +88,8 @@ pub(super) trait Work {
         false
     }
 
-    /// The operation type under which the statistics record requests that were due but never sent.
+    /// The operation type to use for requests that were due but never sent. The statistics count those requests under
+    /// this type.
     fn op(&self) -> Op {
         Op::Get
     }
@@ -475,7 +477,8 @@ impl Worker {
                 Ok((read_at, is_waiting)) => (now, is_first_waiting) = (Some(read_at), is_waiting),
                 Err(lost) => return self.lose(at, &lost, work, plan, record),
             }
-            // This read may have completed the TLS handshake, so try to write the waiting connect request.
+            // The connect request cannot be sent until the TLS handshake is complete. The read above may have completed
+            // the handshake, so try to send the request now.
             let connection = &mut self.connections[at];
             if connection.state == State::Opening
                 && connection.has_output()

@@ -80,7 +80,8 @@ pub fn run(args: &ShellArgs) -> ExitCode {
     };
     if !command.is_empty() {
         shell.last = shell.execute(&command, None);
-        // For a single command, do not print the session's close event after the result.
+        // When the shell runs only one command, its result must be the last output. So hide the event that closing the
+        // session causes.
         screen.set_shows_events(false);
         shell.client.close();
         return shell.last.code();
@@ -114,7 +115,7 @@ enum Ending {
 }
 
 impl Ending {
-    /// zkCli's exit codes. Like POSIX shells, it uses 127 for an unknown command.
+    /// Returns the exit code that zkCli would use. An unknown command gives 127, as in POSIX shells.
     fn code(self) -> ExitCode {
         ExitCode::from(match self {
             Self::Ok => 0,

@@ -91,7 +91,8 @@ impl Server {
         if let Some(health) = Health::from_json(&self.get("/health/ready")?) {
             return Ok(health);
         }
-        // Apache's admin server has no health endpoints, so use its commands.
+        // No health report came back, so this may be Apache's admin server, which has no health endpoints. Get the
+        // information from its admin commands instead.
         let mut health = parse_server_stats(&self.get("/commands/server_stats")?)
             .ok_or("this HTTP server is not a ZooKeeper admin server")?;
         let command = |name: &str| self.get(&format!("/commands/{name}")).unwrap_or_default();

@@ -1,4 +1,5 @@
-//! File system operations of import and export: names, owners, permissions, and the replacement of `version-2`.
+//! File system operations for import and export. They handle the names, owners and permissions of files, and replace
+//! Apache's folder `version-2`.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, BufWriter, Write};
@@ -108,7 +109,7 @@ fn create_folder(folder: &Path) -> io::Result<()> {
     fs::create_dir(folder)
 }
 
-/// Durably creates a folder next to the target of `link`.
+/// Creates a new folder next to the one that the symlink `link` points to, and syncs the parent folder.
 fn create_sibling(link: &Path) -> io::Result<PathBuf> {
     let target = link.canonicalize()?;
     let parent = target.parent().unwrap_or(&target);

@@ -79,7 +79,7 @@ fn saves_proposed_and_committed_configurations() {
     let place = fs::canonicalize(folder.path()).unwrap().join("zoo.cfg.dynamic.100000000");
     assert!(read("zoo.cfg").unwrap().ends_with(&format!("dynamicConfigFile={}\n", place.display())));
 
-    // An abandoned proposal leaves no file behind.
+    // If a proposed configuration is abandoned, its file is removed.
     files.save(&second, Some(&Membership { version: 0x1_0000_0007, ..second.clone() })).unwrap();
     assert!(read("zoo.cfg.dynamic.next").unwrap().ends_with("version=100000007"));
     files.save(&second, None).unwrap();

@@ -17,7 +17,8 @@ thread_local! {
     pub(super) static READ: RefCell<BTreeSet<&'static str>> = const { RefCell::new(BTreeSet::new()) };
 }
 
-/// A folder with a zoo.cfg in it; `DIR` in the text stands for the folder.
+/// A temporary folder that contains a zoo.cfg. `Zoo::new` takes the text of that file, and replaces `DIR` in it with
+/// the folder's path.
 struct Zoo {
     dir: TempDir,
 }
@@ -563,13 +564,14 @@ fn non_member_starts_if_its_own_server_line_is_known() {
     };
     let unnamed = zoo().file("zoo.cfg.dynamic.1a", file);
     assert!(unnamed.error().contains("myid is 2, but no server.N line"), "{}", unnamed.error());
-    // The server is joining: only the proposed configuration lists it.
+    // Server 2 is joining the ensemble, so only the proposed configuration (`zoo.cfg.dynamic.next`) lists it.
     let next = format!("{file}server.2=127.0.0.1:5:6;127.0.0.1:2182\nversion=1b");
     let config = unnamed.file("zoo.cfg.dynamic.next", &next).load().unwrap();
     assert_eq!(config.client.listen.unwrap().port, 2182);
     let quorum = config.quorum.unwrap();
     assert_eq!((quorum.ensemble.members.len(), quorum.own.addresses[0].election.port), (2, 6));
-    // The server was removed, or has not joined yet.
+    // The server is not a member: it was removed, or has not joined yet. It reads its addresses from a comment line in
+    // the file.
     let left = format!("{file}# not a member: server.2=127.0.0.1:5:6:observer;127.0.0.1:2183\n");
     let config = zoo().file("zoo.cfg.dynamic.1a", &left).load().unwrap();
     assert_eq!(config.client.listen.unwrap().port, 2183);

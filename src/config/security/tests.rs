@@ -217,7 +217,7 @@ fn unusable_tls_settings_are_rejected() {
     assert!(config(&[port, keys, trust, ("ssl.protocol", "TLSv1.2"), ("ssl.clientAuth", "want")]).is_ok());
     let partly = config(&[port, keys, trust, ("ssl.enabledProtocols", "TLSv1.1, TLSv1.3")]).unwrap();
     assert!(partly.notices.lines().iter().any(|line| line.contains("TLSv1.1 is not supported")));
-    // Enabling only TLS 1.3 with only TLS 1.2 cipher suites leaves no usable protocol version.
+    // These settings enable only TLS 1.3, but allow only a TLS 1.2 cipher suite. No protocol version is then usable.
     let apart = [("ssl.enabledProtocols", "TLSv1.3"), ("ssl.ciphersuites", "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256")];
     assert!(error(&[port, keys, trust, apart[0], apart[1]]).contains("none of the protocol versions"));
 }

@@ -49,7 +49,8 @@ fn sections(text: &str) -> impl Iterator<Item = Result<(&str, Vec<u8>), StoreErr
             return Some(Err(StoreError::Malformed("missing END line")));
         };
         rest = after;
-        // Keys with legacy encryption (before PKCS#8) have header lines, which contain a colon.
+        // Reject keys that are encrypted in OpenSSL's legacy format, which predates PKCS#8. They have header lines such
+        // as `Proc-Type: 4,ENCRYPTED`, so a colon identifies them.
         if body.contains(':') {
             return Some(Err(StoreError::Cipher(
                 "OpenSSL's legacy format (convert it to PKCS#8: openssl pkcs8 -topk8)".to_owned(),

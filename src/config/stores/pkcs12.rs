@@ -124,7 +124,7 @@ impl Bags {
         for key in std::mem::take(&mut self.keys) {
             let own = self.certificates.iter().find(|bag| bag.id.is_some() && bag.id == key.id);
             let mut chain: Vec<CertificateDer<'static>> = own.map(|bag| bag.certificate.clone()).into_iter().collect();
-            // The loop ends, because each certificate is taken at most once.
+            // This loop cannot run forever, because it adds each certificate to the chain at most once.
             while let Some(next) =
                 chain.last().and_then(|last| self.issuer_of(last)).filter(|next| !chain.contains(next))
             {

@@ -37,7 +37,8 @@ fn started(options: Options) -> Election {
     election
 }
 
-/// Builds a notification in `round` for the candidate `leader`, whose zxid is `counter` in epoch 1.
+/// Builds a notification that votes for `leader` in the election round `round`. The vote's zxid has epoch 1 and this
+/// `counter`.
 fn says(state: ServerState, leader: i64, counter: u32, round: i64) -> Notification {
     Notification {
         state,
@@ -54,7 +55,7 @@ fn actions(election: &mut Election) -> Vec<ElectionAction> {
     std::iter::from_fn(|| election.poll()).collect()
 }
 
-/// What was sent, as (to, state, leader, round).
+/// Returns the notifications that the election has sent, each as (recipient, state, leader, round).
 fn sent(election: &mut Election) -> Vec<(i64, ServerState, i64, i64)> {
     actions(election)
         .into_iter()
@@ -462,7 +463,8 @@ fn a_latecomer_joins_followers_of_different_rounds_1732_1805_1818() {
     election.handle(at(1), ServerId(2), &says(Following, 3, 5, 6));
     assert_eq!(outcome(&mut election), None);
 
-    // An old server sends notifications without a version. The epoch in such a notification is ignored.
+    // A server that runs an old release sends notifications without a format version. The election ignores their epoch,
+    // so the vote of server 2 now counts.
     let old = Notification { version: 0, ..says(Following, 3, 5, 6) };
     election.handle(at(2), ServerId(2), &old);
     assert_eq!(outcome(&mut election), Some((3, Following)));
@@ -578,7 +580,8 @@ fn zk3829_zk2212_a_newer_configuration_is_adopted_only_while_looking_and_only_wi
         actions(election).into_iter().any(|it| matches!(it, ElectionAction::MembershipSeen(_)))
     };
 
-    // ZOOKEEPER-3829: with reconfig disabled, the configuration is ignored, but the vote still counts.
+    // ZOOKEEPER-3829: a vote carries a newer configuration while reconfig is disabled. The server ignores that
+    // configuration, but still counts the vote.
     let mut election = looking(1);
     election.handle(at(1), ServerId(3), &newer(four));
     assert!(!seen(&mut election));
@@ -913,7 +916,7 @@ fn zookeeper_2325_a_wiped_server_elects_no_leader_that_may_lack_its_lost_writes(
     assert_eq!(candidate(&election), (1, LOST));
     election.handle(at(4), ServerId(2), &says(Looking, 2, 5, 1));
     assert_eq!(candidate(&election).0, 3, "all have answered, so the best history gets the vote");
-    // In later rounds too, the server never votes for a shorter history.
+    // Even in a later round, the server does not switch its vote to a candidate with a shorter history.
     let round = election.round();
     election.handle(at(5), ServerId(2), &says(Looking, 2, 5, round + 4));
     assert_eq!((candidate(&election).0, election.round()), (3, round + 4));

@@ -22,7 +22,8 @@ pub(super) fn is_cross_site(headers: &HeaderMap) -> bool {
     if let Some(site) = headers.get("sec-fetch-site") {
         return site != "same-origin" && site != "none";
     }
-    // Fall back to other headers: browsers send `Sec-Fetch-Site` only to HTTPS and loopback addresses.
+    // Browsers send `Sec-Fetch-Site` only to HTTPS and loopback addresses. Without that header, compare the host in
+    // `Origin` or `Referer` with the `Host` header.
     let Some(page) = headers.get(ORIGIN).or_else(|| headers.get(REFERER)) else { return false };
     let host = page.as_bytes().split(|&byte| byte == b'/').nth(2);
     host.is_none() || host != headers.get(HOST).map(|own| own.as_bytes())

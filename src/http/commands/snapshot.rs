@@ -109,7 +109,8 @@ impl Write for Upstream {
     }
 }
 
-/// A response body of known length, which lets the client detect a truncated file.
+/// The response body that streams a snapshot. Its length is announced in advance, so that the client can detect a
+/// truncated download.
 struct Download {
     slices: mpsc::Receiver<Bytes>,
     left: u64,

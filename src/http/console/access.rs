@@ -51,7 +51,8 @@ pub(super) fn identity(context: &Context, peer: &Peer, request: &Request) -> Rep
     })))
 }
 
-/// `POST login` with `scheme`, `user` and `password`. Returns a token.
+/// Handles `POST login`, whose form has the fields `scheme`, `user` and `password`. If the login succeeds, the response
+/// contains a token.
 pub(super) async fn login(context: &Context, peer: &Peer, request: Request) -> Reply {
     connection_identities(context, peer, &request)?;
     let (options, address) = (&context.options.console, peer.address.ip());

@@ -62,7 +62,8 @@ pub(super) async fn sessions(context: &Context, request: &Request) -> Reply {
     .await
 }
 
-/// `GET session?id=&list=watches&filter=&offset=`: the ephemerals or the watches of one session.
+/// Handles `GET session?id=&list=&filter=&offset=`. By default, it lists the ephemeral znodes of one session. With
+/// `list=watches`, it lists the session's watches instead.
 pub(super) async fn session(context: &Context, request: &Request) -> Reply {
     let id = parameter(request, "id").and_then(|id| parse_hex(&id)).filter(|id| *id != 0).map(SessionId);
     let (id, paging) = (id.ok_or_else(|| Failure::invalid("The session id is not valid."))?, Paging::of(request));

@@ -63,7 +63,8 @@ impl MemberState {
 }
 
 impl Evidence<'_> {
-    /// The members of the configuration, and this server if it is not one of them.
+    /// Returns the state of every member of the configuration. This server is always included, even if the
+    /// configuration does not list it.
     pub(super) fn members(&self) -> Vec<MemberState> {
         let mut all: Vec<_> = self.membership.members.values().map(|member| self.state_of(member)).collect();
         if !all.iter().any(|member| member.is_self) {

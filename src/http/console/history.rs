@@ -20,7 +20,7 @@ use crate::time::{Instant, WallTime};
 /// Maximum number of events kept. Beyond it, the oldest event is dropped.
 const EVENTS_MAX: usize = 32;
 
-/// Slow disk syncs that occur within this many milliseconds are listed as one event.
+/// Slow disk syncs are listed as one event if they occur within this many milliseconds of the first one.
 const SLOW_SYNCS_TOGETHER_MS: i64 = 60_000;
 
 /// The measurements of this server at one point in time.

@@ -56,7 +56,7 @@ impl Default for Logins {
 }
 
 impl Logins {
-    /// Counts an attempt. Returns false if the address has made too many.
+    /// Counts a login attempt from `address`. Returns false if that address has made too many attempts recently.
     pub(super) fn admit(&mut self, address: IpAddr, now: Instant) -> bool {
         let hash = Sha256::new().chain_update(self.salt);
         let hash = match address {

@@ -22,7 +22,8 @@ use crate::http::context::Context;
 pub(super) fn check(context: &Context, headers: &HeaderMap) -> Result<(), Failure> {
     let header = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
     let authority = header(HOST.as_str()).unwrap_or_default();
-    // A proxy may rewrite `Host`, so prefer the browser's `Sec-Fetch-Site` header.
+    // Check that the request comes from the console's own origin. Use the browser's `Sec-Fetch-Site` header if it is
+    // present. Comparing `Origin` with `Host` is only a fallback, because a proxy may rewrite `Host`.
     let is_same_origin = match (header("sec-fetch-site"), header(ORIGIN.as_str())) {
         (Some(site), _) => site == "same-origin",
         (None, Some(origin)) => origin.split_once("://").is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(authority)),

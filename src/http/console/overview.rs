@@ -37,7 +37,8 @@ pub(super) async fn member(context: &Context) -> Reply {
     Ok(ok(&own_report(context, &sample)?.to_json()))
 }
 
-/// `GET overview?range=hour&since=AT`: the state of the ensemble, and the points of the history after `since`.
+/// Handles `GET overview?range=hour&since=AT`. The response holds the state of the ensemble, and the data points for
+/// the console's charts. It includes only the points that are newer than the time `since`.
 pub(super) async fn overview(context: &Context, request: &Request) -> Reply {
     let range = match parameter(request, "range").as_deref() {
         Some("hour") => Range::Hour,
@@ -70,7 +71,8 @@ pub(super) async fn overview(context: &Context, request: &Request) -> Reply {
 
 fn server(reading: &Reading) -> Value {
     json!({
-        // A new start time means that the server has restarted, so the page discards its history.
+        // The page uses this time to detect a restart of the server. When the time changes, the page discards the
+        // metrics that it has collected.
         "startedAt": reading.about.started.as_millis(),
         "isStandalone": reading.ensemble.is_none(),
         "electionMs": reading.ensemble.as_ref().and_then(|(report, _)| report.election_ms),

@@ -1,6 +1,7 @@
 //! Decides when and at which addresses to ask the other members for their status.
 //!
-//! Members are probed only while a page is open, and only at addresses from the configuration.
+//! The server probes the other members only while the console is open in a browser. It contacts only addresses that the
+//! configuration lists.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -75,7 +76,7 @@ fn shares_host(id: ServerId, host: &HostPort, all: &Membership) -> bool {
 /// What a probe found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Finding {
-    /// The member's own report, and the port that sent it.
+    /// The member answered the probe. The fields are its status report and the endpoint at which it answered.
     Answered(Box<Report>, Endpoint),
     /// The probe could not reach the member at this address. There are two cases. Either the client port accepted a
     /// connection but did not respond, or the probe could not connect to the election port.
@@ -122,7 +123,8 @@ impl Peers {
         self.slots().retain(|id, slot| slot.is_running || membership.members.contains_key(id));
     }
 
-    /// Starts a probe, unless one is running or began a moment ago.
+    /// Starts a probe of member `id`. Does nothing if the previous probe is still running, or began less than
+    /// `PROBE_PERIOD` ago.
     pub(super) fn probe(&self, id: ServerId, target: Target, committed: Zxid) -> Option<JoinHandle<()>> {
         let mut slots = self.slots();
         let slot = slots.entry(id).or_default();

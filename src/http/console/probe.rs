@@ -38,7 +38,8 @@ pub(super) async fn ask(endpoint: &Endpoint) -> Result<Report, Miss> {
     let report = match endpoint {
         Endpoint::Client(address) => Report::from_srvr(&exchange(address, "srvr").await?),
         Endpoint::Admin(address) => {
-            // With HTTP/1.0, the response is not chunked and ends with the connection.
+            // Use HTTP/1.0, so that the member sends its response without chunked encoding and then closes the
+            // connection.
             let request = format!("GET /console/api/member HTTP/1.0\r\nHost: {address}\r\n\r\n");
             let response = exchange(address, &request).await?;
             let body = response.split_once("\r\n\r\n").and_then(|(_, body)| serde_json::from_str(body).ok());

@@ -26,7 +26,7 @@ const IDLE_PERIOD: Duration = Duration::from_secs(5);
 /// gets a new sample.
 const PERIOD_MIN: Duration = Duration::from_millis(800);
 
-/// How long the server may take to report before it counts as unresponsive.
+/// How long the sampler waits for the server's status. After this time, the server counts as unresponsive.
 const GATHER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a request waits for a new sample before it uses the previous one.

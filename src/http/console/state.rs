@@ -24,7 +24,7 @@ pub(in crate::http) struct Console {
     pub(super) edits: Arc<Queue<()>>,
 }
 
-/// A panic ends the process, so a poisoned lock needs no handling.
+/// Locks `mutex` and ignores poisoning. That is safe, because a panic ends the process.
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,6 +1,7 @@
 //! Tests of the web console's metric history, health verdicts, probes of other members, access rules and logins.
 //!
-//! `tests/admin/console.py` cannot exercise this logic without other machines, hours of run time or many addresses.
+//! These are unit tests because the end-to-end test, `tests/admin/console.py`, cannot cover this logic. It would need
+//! several machines, many addresses or hours of run time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

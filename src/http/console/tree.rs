@@ -66,7 +66,8 @@ fn path_of(request: &Request) -> Result<String, Failure> {
     Ok(path.into_owned())
 }
 
-/// `GET znode?path=`: the stat, the ACL and, with read permission, the data in Base64.
+/// Handles `GET znode?path=`. Returns the znode's stat and ACL. If the user has read permission, it also returns the
+/// data in Base64.
 pub(super) async fn znode(context: &Context, peer: &Peer, request: &Request) -> Reply {
     let path = path_of(request)?;
     read(context, peer, request, move |reader| {
@@ -108,7 +109,8 @@ pub(super) async fn children(context: &Context, peer: &Peer, request: &Request) 
     .await
 }
 
-/// `GET quotas?filter=&offset=`: the quotas whose znodes the user may read, the fullest first.
+/// `GET quotas?filter=&offset=`: lists the quotas on the znodes that the user may read. The quota that is closest to
+/// its limit comes first.
 pub(super) async fn quotas(context: &Context, peer: &Peer, request: &Request) -> Reply {
     let paging = Paging::of(request);
     read(context, peer, request, move |reader| {

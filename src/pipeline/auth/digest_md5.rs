@@ -30,7 +30,7 @@ const SERVICE: &str = "zookeeper";
 /// name is not used, because clients reach a server under many names.
 const HOST: &str = "zk-sasl-md5";
 
-/// The only valid nonce count, because a client authenticates only once.
+/// The nonce count that a client must send. It is always 1, because a client authenticates only once.
 const NONCE_COUNT: &str = "00000001";
 
 /// Users and their passwords. The passwords must never be logged.
@@ -57,7 +57,7 @@ impl fmt::Debug for Users {
     }
 }
 
-/// Why authentication failed. Only for the log: the client always receives AUTHFAILED.
+/// Why authentication failed. The reason appears only in the server's log. The client always receives AUTHFAILED.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Refused {
     /// Longer than [`MESSAGE_BYTES_MAX`].
@@ -132,7 +132,7 @@ impl DigestMd5 {
     }
 }
 
-/// Checks a response to the challenge with `nonce`.
+/// Checks the client's response to a challenge. `nonce` is the nonce that the server sent in that challenge.
 fn check(message: &[u8], nonce: &str, service: &str, host: &str, users: &Users) -> Result<Step, Refused> {
     let directives = parse(message)?;
     let text = |name: &'static str| -> Result<Option<String>, Refused> {
@@ -232,7 +232,8 @@ fn is_equal(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && one.iter().zip(other).fold(0, |difference, (a, b)| difference | (a ^ b)) == 0
 }
 
-/// The known directives. Each may appear once. Others are ignored.
+/// The directives (keys) that the parser recognizes in a client's message. Each may appear at most once. The parser
+/// ignores all other directives.
 const KNOWN: &[&str] =
     &["authzid", "charset", "cnonce", "digest-uri", "maxbuf", "nc", "nonce", "qop", "realm", "response", "username"];
 

@@ -321,7 +321,7 @@ fn zookeeper_2846_data_tree_compare_digest() {
     let at = log.len() - len_of_digest;
     log[at..at + 4].copy_from_slice(&3_i32.to_be_bytes());
     assert_eq!(follow(&log), (true, None, 2));
-    // After the digests match again, the next mismatch is reported again.
+    // A matching digest resets the reporting, so the next mismatch is reported like the first one.
     assert_eq!(follow(&bench.set_data("/a", b"data", -1).log), (true, None, 2));
     let mut log = bench.create("/d", 0).log;
     let at = log.len() - 1;

@@ -101,7 +101,8 @@ fn records_and_responses_match_those_of_apache() {
         };
         assert!(done.logged);
         assert_eq!(log, sorted(&step.record), "{}: {:?}", request.op, apaches);
-        // The recorded Apache version omits the 68-byte stat of each create2 in a multi (ZOOKEEPER-4026).
+        // These replies were recorded from an Apache release that omits the stat of a create2 in a multi
+        // (ZOOKEEPER-4026). Our reply is therefore 68 bytes longer for each create2.
         match if request.op == OpCode::MULTI { create2s_of(&step.body).len() } else { 0 } {
             0 => assert_eq!(reply.get(4..).unwrap_or_default(), step.answer, "{}: the answer", request.op),
             create2s => assert_eq!(reply.len(), 4 + step.answer.len() + 68 * create2s),

@@ -46,7 +46,8 @@ fn learner_owners_are_distinct_from_connection_owners() {
     for link in [0, 1, u32::MAX] {
         assert_eq!(Owner::learner(link).as_learner(), Some(link));
     }
-    // A client connection's `Owner` (shard, nonzero generation and slot) is never mistaken for a learner's link.
+    // A client connection's `Owner` encodes a shard, a slot and a nonzero generation counter. Such a value must never
+    // be mistaken for a learner's `Owner`.
     let connections = [0x0000_0001_0000_0000, 0xFF00_0001_0000_0000, 0xFFFF_FFFF_FFFF_FFFF, 1];
     assert!(connections.iter().all(|owner| Owner(*owner).as_learner().is_none()));
 }
@@ -211,11 +212,11 @@ fn a_new_leader_gives_every_session_its_whole_timeout() {
     assert_eq!(bench.pipeline.sessions_mut().expire(at_ms(22_000)), [session]);
 }
 
-/// A version that the leader created, and the state at that time.
+/// A tree version that the leader created, together with the sessions and the length of the log at that time.
 struct Checkpoint {
     version: Version,
     sessions: Vec<(SessionId, i32)>,
-    /// The number of records logged up to this version.
+    /// The number of records that the log held when `version` was created.
     records: usize,
 }
 

@@ -147,7 +147,7 @@ fn ephemeral_on_local_session() {
     let (awaiting, mut out) = (Awaiting { session, xid: Xid(9), refused: Some(err), create2s: Vec::new() }, Vec::new());
     assert_eq!(answer_of(&followed, &awaiting, &mut out), Answered { err, close: false });
     assert_eq!(last_frame(&out).0, ReplyHeader { xid: Xid(9), zxid: done.zxid, err });
-    // The client may write persistent znodes, although the leader does not know its session.
+    // The leader does not know a learner's local session, but still lets that session create persistent znodes.
     let plain = body_of(OpCode::CREATE, "/plain", 0);
     let forwarded = Request { op: OpCode::CREATE, body: &plain, ..forwarded };
     let mut sink = Sink { log: &mut log, reply: &mut Vec::new(), changes: &mut changes };

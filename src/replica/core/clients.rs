@@ -79,7 +79,8 @@ pub(crate) fn tell_moved(core: &mut Core, connection: ConnectionId) {
 /// This function handles only connections to this server. If the client is connected to another server, that server
 /// closes the connection when it applies the transaction.
 ///
-/// This function also skips the connection `answered`. That connection gets a final response, which closes it.
+/// This function does not close the connection given in `answered`. That connection gets a final response instead, and
+/// closes after sending it.
 pub(crate) fn close_ended(core: &mut Core, owner: Option<Owner>, answered: Option<ConnectionId>) {
     let Some(owner) = owner else { return };
     core.meter_mut().count_ended_session();

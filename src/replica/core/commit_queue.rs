@@ -21,7 +21,8 @@ struct InFlight {
     segments: Vec<Segment>,
     /// The number of `sync` requests that wait for a quorum to confirm that the leader still leads.
     unconfirmed_syncs: u32,
-    /// Whether the batch holds the response to a reconfiguration whose configuration is not saved yet.
+    /// Whether the batch must wait until a new configuration is saved. A batch must wait if it holds the response to
+    /// the `reconfig` request that created this configuration.
     awaits_configuration: bool,
     /// The sessions that exist at the batch's last tree version. Set only if that version is to be saved as a snapshot.
     snapshot_sessions: Option<SessionList>,
@@ -78,7 +79,8 @@ impl CommitQueue {
         self.batches.back().map_or(&self.published, InFlight::version)
     }
 
-    /// The tree version of the newest queued batch that has no record after the zxid `through`.
+    /// Finds the newest queued batch whose records all have zxids at or below `through`, and returns that batch's tree
+    /// version.
     pub(crate) fn version_through(&self, through: Zxid) -> Option<&Version> {
         let covered = self.batches.iter().take_while(|batch| batch.uncommitted.is_none_or(|last| last <= through));
         covered.last().map(InFlight::version)

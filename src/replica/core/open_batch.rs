@@ -24,13 +24,13 @@ pub(crate) struct OpenBatch {
     segment: OpenSegment,
     /// Scratch buffer for the record that the pipeline is producing. Empty between records.
     record: Vec<u8>,
-    /// The number of the open segment. Numbers continue across batches.
+    /// The sequence number of the open segment. The numbering does not restart with each batch.
     segment_number: u64,
     /// For each connection, indexed by shard and slot: the number of the segment that holds its newest write.
     last_segment: Vec<Vec<u64>>,
 }
 
-/// Everything in the batch except its open segment.
+/// The contents of the batch, apart from the segment that is still being filled (`OpenSegment`).
 #[derive(Default)]
 struct Contents {
     /// Log records in their on-disk format.
@@ -52,13 +52,14 @@ struct OpenSegment {
     has_transactions: bool,
 }
 
-/// A batch that accepts no more writes. Its log records are not stored in this struct.
+/// A batch that accepts no more writes. This struct holds the batch's responses, changes and bookkeeping, but not its
+/// log records.
 pub(super) struct Sealed {
     /// The last record's zxid.
     pub(super) last: Option<Zxid>,
     pub(super) records: u64,
     pub(super) segments: Vec<Segment>,
-    /// Number of `sync` requests that wait for a quorum to confirm the leader.
+    /// The number of `sync` requests that wait for a quorum to confirm that this server is still the leader.
     pub(super) unconfirmed_syncs: u32,
     /// The times at which the shards passed the batch's requests to the replica.
     pub(super) handed: Moments,

@@ -35,7 +35,8 @@ pub(crate) struct Core {
     open: OpenBatch,
     queue: CommitQueue,
     room: LogRoom,
-    /// The last record that was handed to the log, and the last that is durable there.
+    /// `log_end` is the zxid of the last record that was handed to the log. `log_durable` is the zxid of the last
+    /// record that the log has made durable.
     log_end: Zxid,
     log_durable: Zxid,
     snapshots: Snapshots,

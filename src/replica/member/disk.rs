@@ -49,7 +49,7 @@ impl Disk {
         self.epochs
     }
 
-    /// The epochs after all pending saves complete.
+    /// The epochs that will be on disk once all pending saves have completed.
     pub(super) fn epochs_to_be(&self) -> Epochs {
         let asked = self.pending.iter().rev().find_map(|(work, _)| match work {
             Work::Save(epochs) => Some(*epochs),
@@ -125,7 +125,8 @@ impl Disk {
         requester
     }
 
-    /// Completes the oldest operation, which must be the installation of this snapshot.
+    /// Marks the oldest pending disk operation as complete, and returns its requester. That operation must be the
+    /// installation of the snapshot at `zxid`.
     pub(super) fn complete_install(&mut self, zxid: Zxid) -> Requester {
         let (work, requester) = self.complete();
         assert!(

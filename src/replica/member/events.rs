@@ -24,7 +24,8 @@ pub(super) fn handle(role: &mut Role, cx: &mut Context<'_>, event: Event) -> Ste
             (Role::Leading(leading), event) => return leading.handle_link_event(cx, event),
             (_, Event::LinkOpened(link, _)) => cx.core.emit(Action::CloseLink(link)),
             (Role::Following(following), event) => return following.handle_leader_event(cx, event),
-            // Ignore the event: it comes from a connection of a role that has already ended.
+            // Ignore the event. It comes from an old connection, left over from when this server was a leader or a
+            // learner.
             (Role::Settling | Role::Looking(_), _) => {}
         },
     }

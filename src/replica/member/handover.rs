@@ -17,7 +17,7 @@ pub(crate) struct Handover {
     /// That member cannot join a leader with a lower epoch. So the next time this server leads, it must choose an epoch
     /// above this value.
     promised_beyond: Epoch,
-    /// The leader that this member has voted for last.
+    /// The winner of the last election, if this member voted for it.
     voted_for: Option<ServerId>,
     last_dial: u32,
 }

@@ -37,7 +37,7 @@ pub struct EnsembleOptions {
     /// it still has none after this time, it steps down as soon as a voter starts another election. With `None`, only
     /// the other timeouts apply.
     pub epoch_wait_max_ms: Option<u64>,
-    /// `readonlymode.enabled`: whether read-only clients are served without a leader.
+    /// `readonlymode.enabled`: whether this server serves read-only clients while it has no leader.
     pub read_only_mode: bool,
     /// `localSessionsEnabled`: whether new sessions are local, that is, known only to the server that created them.
     pub local_sessions: bool,
@@ -50,7 +50,8 @@ pub struct EnsembleOptions {
     pub accept_unknown: bool,
     /// `forceSnapshotSync`: whether a leader always sends a snapshot.
     pub force_snapshot_sync: bool,
-    /// Limits for the committed transactions kept for reconnecting learners.
+    /// Limits on how many committed transactions the server keeps in memory. A leader uses these transactions to
+    /// synchronize learners that reconnect.
     pub history: HistoryOptions,
     /// Maximum payload of a quorum packet, in bytes (`jute.maxbuffer` plus the leader's overhead).
     pub packet_bytes_max: usize,

@@ -75,7 +75,7 @@ pub(super) fn reconcile_with_data(cx: &mut Context<'_>, source: DataSource) {
 /// server addresses in the znode with those in the configuration files. If the differences suggest a copy, it returns
 /// `None`.
 ///
-/// Data from the leader is not checked in this way.
+/// If `source` is the leader, the function does not compare the addresses.
 fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>> {
     let newest = cx.configurations.newest();
     let recovered = parse(cx.core.pipeline().view().znode(CONFIG_PATH)?.data()?)?;

@@ -262,8 +262,8 @@ impl Member {
     }
 }
 
-/// These methods query the member's state. Those that [`Replica`](crate::replica::Replica) exposes are documented on
-/// `Replica`.
+/// Methods that query the member's state. If [`Replica`](crate::replica::Replica) exposes one of these methods, see
+/// `Replica` for its documentation.
 impl Member {
     pub(super) fn leading(&self) -> Option<&Leading> {
         if let Role::Leading(leading) = &self.role { Some(leading) } else { None }

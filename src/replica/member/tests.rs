@@ -53,7 +53,8 @@ struct World {
     /// Connection attempts that have not succeeded yet. Each is retried until the leader that it targets is listening.
     dialling: BTreeMap<i64, (DialId, i64)>,
     listening: BTreeSet<i64>,
-    /// Learners that every leader disconnects at once, with the number of disconnects so far.
+    /// The learners that cannot join a leader, because the test closes their connections immediately. Each value counts
+    /// how often that learner has been disconnected.
     refused: BTreeMap<i64, u32>,
     events: VecDeque<(i64, Event)>,
     told: BTreeMap<i64, Vec<ToShard>>,
@@ -251,7 +252,7 @@ impl World {
         }
     }
 
-    /// Grants a server's log a total of `admit_through` bytes.
+    /// Tells server `id` that its log has space for a total of `admit_through` bytes.
     fn room(&mut self, id: i64, admit_through: u64, full: bool) {
         self.logs.get_mut(&id).unwrap().1 = admit_through;
         self.events.push_back((id, Event::room(admit_through, full)));
@@ -285,7 +286,7 @@ impl World {
                     }
                 }
                 Action::Dial(dial, leader) => drop(self.dialling.insert(id, (dial, leader.0))),
-                // The leader has closed the connection in the meantime.
+                // Drop the packet if the leader has already closed the connection.
                 Action::ToLeader(..) if self.refused.contains_key(&id) || !self.links.contains_key(&id) => {}
                 Action::ToLeader(dial, bytes) => self.send_to_leader(id, dial, bytes),
                 Action::ToLink(link, bytes) => self.send_to_link(link, bytes),

@@ -13,7 +13,8 @@ use crate::wire::header::Xid;
 pub(crate) enum Asker {
     /// A client of this server.
     Client(ConnectionId, Xid),
-    /// A learner, on behalf of a client. The closing transaction must carry this cxid.
+    /// A learner that forwarded the request for one of its clients. The value is the request's cxid, which the
+    /// transaction that closes the session must carry.
     Learner(i32),
 }
 

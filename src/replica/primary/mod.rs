@@ -32,7 +32,8 @@ pub(crate) trait Primary {
     /// The sessions being closed.
     fn endings(&mut self) -> &mut Endings;
 
-    /// Activates or withdraws the key from which session passwords are derived, if that is necessary.
+    /// Checks whether the server should start or stop using the key from which session passwords are derived. If so,
+    /// creates the transaction that makes this change.
     fn update_key(&mut self, core: &mut Core) -> Result<(), Self::Stop>;
 
     /// Whether a session may be closed in several transactions.
@@ -67,7 +68,8 @@ fn transact(
     done
 }
 
-/// Like [`transact`], for a transaction whose response no local client waits for.
+/// Like [`transact`], but discards the response. Use it when no client of this server waits for the transaction's
+/// result.
 pub(super) fn transact_unanswered(
     primary: &mut impl Primary,
     core: &mut Core,

@@ -67,7 +67,7 @@ pub(super) struct Gathering {
 struct Hold {
     records: u64,
     until: Instant,
-    /// Whether this hold has already delayed a write. A timer is needed only in that case.
+    /// Whether a write has had to wait because of this delay. The replica needs a timer for `until` only in that case.
     is_felt: bool,
 }
 

@@ -84,7 +84,8 @@ impl Standalone {
     }
 
     pub(crate) fn touch(&self, core: &mut Core, connection: ConnectionId, session: SessionId, at: Instant) {
-        // Keep the connection open until its `closeSession` is answered. That response may wait for the disk.
+        // The session may be closing. If this connection still waits for its `closeSession` response, keep the
+        // connection open. That response may be waiting for the disk.
         clients::touch(core, connection, session, at, || self.endings.owes(session, connection));
     }
 

@@ -181,7 +181,8 @@ fn queue_latency_ends_at_batch_launch_and_apply_latency_at_publication() {
         let tally = *histogram.expect("recorded").tally();
         (tally.count, tally.sum / 1_000_000, tally.max() / 1_000_000)
     };
-    // The count is 3 because it includes the creation of the session, which had zero latency.
+    // Each tuple holds the count, the sum and the maximum, with times in seconds. The count is 3: the two writes, and
+    // the creation of the session, which had zero latency.
     assert_eq!(tally(report.stages.get(Stage::Queue)), (3, 5, 5));
     assert_eq!(tally(report.milestones.get(Milestone::Applied)), (3, 5 + 6, 6));
     assert!(report.stages.get(Stage::Quorum).is_none() && report.milestones.get(Milestone::Committed).is_none());
@@ -283,7 +284,7 @@ fn closing_a_session_with_many_ephemerals_waits_for_log_space_for_the_whole_reco
     assert_eq!(replica.published_version().ephemerals(session).count(), 0);
 }
 
-/// Closing an expired session also waits until the log has space for its closeSession record.
+/// An expired session is closed only when the log has space for its closeSession record.
 #[test]
 fn expired_sessions_are_closed_as_log_space_becomes_available() {
     let (mut replica, mut log, session) = with_ephemerals(1000);

@@ -51,7 +51,8 @@ impl Durability {
     pub(super) fn of_device(device: u64) -> Self {
         let device = Path::new("/sys/dev/block").join(format!("{}:{}", libc::major(device), libc::minor(device)));
         let Ok(device) = device.canonicalize() else { return Self::WriteThenSync };
-        // A partition uses the queue of its disk.
+        // A partition has no `queue` directory in sysfs, so also look in the parent directory, which describes the
+        // whole disk.
         let queues = [Some(device.join("queue")), device.parent().map(|disk| disk.join("queue"))];
         let Some(queue) = queues.into_iter().flatten().find(|queue| queue.is_dir()) else { return Self::WriteThenSync };
         let says = |name, word| fs::read_to_string(queue.join(name)).is_ok_and(|text| text.trim() == word);
@@ -95,7 +96,7 @@ pub enum OpenError {
         /// The folder that the files belong in.
         target: PathBuf,
     },
-    /// The test block was corrupted when read back.
+    /// The disk failed its test at startup: data that was written to a test file and synced read back differently.
     #[error("the data folder {folder}: a block that was written and synced read back different at byte {at}: this disk \
              cannot be trusted", folder = folder.display())]
     Rotten {

@@ -194,7 +194,7 @@ fn file_removal_and_directory_sync_run_in_the_background_in_both_folders() {
     }
     assert!(ring.list().expect("listed").is_empty());
     assert_eq!(ring.folders.iter().map(|folder| folder.is_changed).collect::<Vec<_>>(), [true; 2]);
-    // Dropping the ring waits for this in-flight operation.
+    // End the test with an operation still in flight. The ring must wait for that operation when it is dropped.
     ring.submit_names(NameOperation::Sync, 8).expect("submitted");
 }
 

@@ -98,7 +98,8 @@ fn describe(write: &Write, is_new: impl Fn(&Id<'static>) -> bool) -> Arc<Client>
 
 pub(super) fn user_name<'i>(id: &'i Id<'_>) -> Option<&'i str> {
     let name = match &*id.scheme {
-        // Omit `super`: the line already lists the identity with which the super user authenticated.
+        // Leave the `super` identity out of the audit record. The record already lists the identity with which the
+        // super user logged in.
         "super" => return None,
         // Log only the user name. The part after the colon is the hash of the password.
         "digest" => id.id.split(':').next()?,

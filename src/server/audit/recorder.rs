@@ -40,7 +40,7 @@ pub(in crate::server) struct Recorder {
     /// When this turn began.
     now: Now,
     next_check: Instant,
-    /// The total number of dropped records that the last warning reported.
+    /// How many records had been dropped in total when the last warning was logged.
     warned_of: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Creates embedded servers: their settings, data directories and ports.
+//! The builder for embedded servers. It collects their settings, and chooses their data directories and ports.
 
 use std::marker::PhantomData;
 use std::net::{Ipv4Addr, SocketAddr};

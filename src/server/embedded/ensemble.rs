@@ -56,8 +56,8 @@ impl Ensemble {
     /// Starts the members that are not running, and waits until all of them accept clients.
     ///
     /// # Errors
-    /// The errors of [`ZookeeperServer::start`], or [`ErrorKind::NoLeader`](crate::ErrorKind::NoLeader). Members that
-    /// have started keep running.
+    /// The errors of [`ZookeeperServer::start`], or [`ErrorKind::NoLeader`](crate::ErrorKind::NoLeader). An error does
+    /// not stop the members that have already started.
     pub fn start(&self) -> Result<(), Error> {
         self.members.iter().try_for_each(ZookeeperServer::start)?;
         self.group().wait_until_serving()
@@ -81,7 +81,7 @@ impl Ensemble {
         &self.members[index]
     }
 
-    /// The addresses of all members in the form that ZooKeeper clients take, separated by commas.
+    /// The connect string for ZooKeeper clients: the addresses of all members, separated by commas.
     pub fn connect_string(&self) -> String {
         self.members.iter().map(ZookeeperServer::connect_string).collect::<Vec<_>>().join(",")
     }
@@ -112,8 +112,8 @@ impl Ensemble {
     /// do not form a majority, the old leader restarts at once and may be elected again.
     ///
     /// # Errors
-    /// [`ErrorKind::NoLeader`](crate::ErrorKind::NoLeader) if too few members are running, or an error of
-    /// [`ZookeeperServer::start`].
+    /// [`ErrorKind::NoLeader`](crate::ErrorKind::NoLeader) if too few members are running. Restarting the old leader
+    /// can also fail with any error of [`ZookeeperServer::start`].
     pub fn election(&self) -> Result<usize, Error> {
         self.group().election()
     }

@@ -102,7 +102,8 @@ impl Group {
         Ok(())
     }
 
-    /// Ends a server with [`Server::stop`] or [`Server::crash`], if it is running.
+    /// Ends the server at `index`, if it is running. The caller passes either [`Server::stop`] or [`Server::crash`] as
+    /// `end`.
     pub(super) fn end(&self, index: usize, end: fn(Server)) {
         let mut running = self.nodes[index].running();
         let Some(Running { server, session }) = running.take() else { return };

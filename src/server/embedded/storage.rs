@@ -59,7 +59,8 @@ impl Storage {
         let mut options = DurableTreeOptions::new(process::random());
         options.tree.hash_seed = process::random();
         options.core.record_len_max = RECORD_LEN_MAX;
-        // 0 selects the shortest segment length that fits the log's records.
+        // Use the shortest possible log segments. The log core raises 0 to the minimum length, which depends on
+        // `record_len_max`.
         options.core.segment_len = 0;
         let tree = DurableTree::over(Box::new(ring), options, Box::new(clock::wall));
         Ok(Self { tree: tree.map_err(|error| failed(error.into()))?, directory: directory.to_owned() })
@@ -78,7 +79,8 @@ impl Storage {
     /// Returns a znode's data and stat.
     ///
     /// # Errors
-    /// [`ErrorKind::NoNode`], or [`ErrorKind::Storage`] if an earlier write failed on the disk.
+    /// [`ErrorKind::NoNode`] if the znode does not exist. [`ErrorKind::Storage`] if an earlier write failed on the
+    /// disk.
     pub fn get(&self, path: &str) -> Result<(Vec<u8>, Stat), Error> {
         let (data, stat) = self.tree.get(path).map_err(|error| Error::new("get", path, error))?;
         Ok((data.to_vec(), stat))

@@ -37,7 +37,7 @@ pub(super) async fn connect(resolver: &Resolver, host: &HostPort, limit: Duratio
     Err(last)
 }
 
-/// Resolves the configured addresses of a member. Omits those that cannot be resolved within `limit`.
+/// Resolves the configured addresses of a member. Skips an address if its lookup fails or takes longer than `limit`.
 pub(super) async fn all_of(resolver: &Resolver, member: Option<&Member>, limit: Duration) -> Vec<IpAddr> {
     let mut found = Vec::new();
     for PeerAddress { quorum, .. } in member.iter().flat_map(|member| &member.addresses) {

@@ -74,7 +74,8 @@ impl Events {
         });
     }
 
-    /// Discards the pending events of a connection attempt to the leader that was canceled or replaced.
+    /// Discards the queued events that belong to `dial`, an attempt to connect to the leader. Call this when that
+    /// attempt is canceled or replaced.
     pub(super) fn forget_dial(&self, dial: DialId) {
         self.queue.borrow_mut().retain(|event| match event {
             Event::LeaderConnected(of) | Event::LeaderBytes(of, _) | Event::LeaderLost(of) => *of != dial,

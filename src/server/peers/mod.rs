@@ -192,7 +192,8 @@ impl Peers {
         self.leader.flush();
     }
 
-    /// Disconnects non-voting learners if too much is still queued for them after [`Peers::flush`].
+    /// Disconnects non-voting learners whose send queues have grown too large. Call it after [`Peers::flush`], so that
+    /// only data that could not be sent counts.
     pub(super) fn limit_queues(&self, rank: impl Fn(LinkId) -> LearnerRank) {
         self.links.limit_queues(rank, budget::STRANGERS_BYTES_MAX);
     }

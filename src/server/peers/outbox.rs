@@ -24,10 +24,11 @@ const WRITE_BYTES: usize = 1 << 20;
 /// Packets up to this size are copied into a common buffer. A larger packet is written separately.
 const JOIN_BYTES_MAX: usize = 64 << 10;
 
-/// Minimum time between two progress reports of a stream.
+/// The minimum time between two progress reports while a stream (a snapshot or a part of the log) is sent to a learner.
 const PROGRESS_PAUSE: Duration = Duration::from_millis(100);
 
-/// Streams are written in chunks of this size, so that a slow learner's progress is visible.
+/// A stream to a learner is written in chunks of this many bytes. Progress can be reported after each chunk, so the
+/// leader sees that even a slow learner is still receiving data.
 const PROGRESS_BYTES: usize = 256 << 10;
 
 /// How long the peer of a closing connection may take to receive the remaining data.
@@ -39,7 +40,7 @@ const START_PAUSE: Duration = Duration::from_millis(50);
 enum Item {
     Bytes(Vec<u8>),
     Stream(Start),
-    /// Called once all earlier items have been sent.
+    /// A callback that runs after all earlier items have been sent.
     Call(Box<dyn FnOnce()>),
     End,
 }

@@ -549,7 +549,8 @@ fn learners_connect_exchange_data_and_disconnect() {
             learner.write_all(b"hello").await.expect("written");
             assert!(matches!(server.next().await, Event::LinkBytes(of, bytes) if of == link && bytes == b"hello"));
 
-            // Packets, a snapshot, more packets and the close must arrive in this order.
+            // Send packets, then a snapshot, then more packets, and then close the link. The learner must see all of
+            // this in the same order.
             let (state, start) = stream();
             server.peers.to_link(link, b"before ".to_vec());
             server.peers.to_link(link, b"it ".to_vec());
@@ -570,8 +571,8 @@ fn learners_connect_exchange_data_and_disconnect() {
             assert_eq!(heard.len(), 10 + 10_000_000 + 10);
             assert!(heard.starts_with(b"before it x") && heard.ends_with(b"x behind it"));
 
-            // The replica receives `LinkProgress` during a snapshot transfer. It receives `LinkClosed` once when the
-            // learner disconnects.
+            // The replica receives `LinkProgress` during a snapshot transfer. When the learner disconnects, the replica
+            // receives exactly one `LinkClosed`.
             let other = connect(port).await;
             let link = server.opened().await;
             let (state, start) = stream();

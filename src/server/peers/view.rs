@@ -22,7 +22,7 @@ struct Known {
 }
 
 impl View {
-    /// Creates a view that initially holds the configurations loaded from the files.
+    /// Creates a view from the membership configurations that the server loaded at startup.
     pub fn new(options: &PeerOptions) -> Self {
         let (committed, last_seen) = (options.membership.clone(), options.last_seen.clone());
         Self { known: RefCell::new(Known { committed, last_seen, own: options.own.clone() }) }
@@ -37,14 +37,15 @@ impl View {
         (known.committed, known.last_seen) = (committed, last_seen);
     }
 
-    /// Looks up a member. The committed configuration takes precedence.
+    /// Looks up a member in the committed configuration. If it is not there, looks in the proposed configuration
+    /// (`last_seen`).
     pub fn member(&self, id: ServerId) -> Option<Member> {
         let known = self.known.borrow();
         let newer = || known.last_seen.as_ref().and_then(|newer| newer.members.get(&id));
         known.committed.members.get(&id).or_else(newer).cloned()
     }
 
-    /// Whether the server is in the committed configuration or in the last seen configuration.
+    /// Whether server `id` is in the committed configuration or in the proposed one (`last_seen`).
     pub fn is_member(&self, id: ServerId) -> bool {
         let known = self.known.borrow();
         let is_in = |membership: &Arc<Membership>| membership.members.contains_key(&id);

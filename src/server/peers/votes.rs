@@ -94,7 +94,7 @@ struct Port {
 
 #[derive(Default)]
 struct Peer {
-    /// The newest vote, until it is sent.
+    /// The newest vote that still has to be sent to this peer.
     unsent: Option<Arc<[u8]>>,
     last_sent: Option<Arc<[u8]>>,
     connection: Option<Rc<Connection>>,
@@ -264,7 +264,7 @@ impl Votes {
         }
     }
 
-    /// Starts a task that dials the server, unless one is running.
+    /// Starts a task that dials the server `to`, unless such a task is already running.
     fn dial(self: &Rc<Self>, to: ServerId, peer: &mut Peer) {
         if peer.dialler.is_none() {
             let hurry = Rc::new(Signal::default());
@@ -274,7 +274,8 @@ impl Votes {
         }
     }
 
-    /// Keeps dialing the server `to` until it is connected or no message is waiting for it.
+    /// Dials the server `to` repeatedly. Stops once a connection exists, or once there is no message left to send to
+    /// that server.
     async fn keep_dialling(self: Rc<Self>, to: ServerId, hurry: Rc<Signal>) {
         let outcome = Rc::new(RefCell::new(None));
         let mut pause = PAUSE_MIN;
@@ -383,7 +384,7 @@ impl Votes {
         Err(last)
     }
 
-    /// Sends the handshake. Keeps the connection if this server has the larger id.
+    /// Sends the handshake to server `to`. The connection stays open only if this server's id is larger than `to`.
     async fn introduce(self: &Rc<Self>, to: ServerId, stream: Stream) -> io::Result<Dialled> {
         let mut hello = Vec::new();
         self.options.hello(self.view.own().as_ref()).encode(&mut hello);
@@ -683,7 +684,8 @@ impl PeerOptions {
         let mut room = HELLO_ADDRESSES_MAX;
         let fitting =
             addresses.map(|address| (address.election.java_host(), address.election.port)).take_while(|(host, _)| {
-                // The 9 extra bytes are for the brackets, colon, port and separator.
+                // Besides its host, an address takes up to 9 bytes: two brackets, a colon, five digits for the port and
+                // a separator.
                 room = room.saturating_sub(host.len() + 9);
                 room > 0
             });

@@ -57,7 +57,7 @@ pub(super) struct Wiring {
     pub(super) audit: Option<Arc<audit::Queue>>,
 }
 
-/// The options, listeners and channels that the replica's event loop needs only on an ensemble member.
+/// Extra options, listeners and channels for the replica's event loop. Only an ensemble member needs them.
 pub(super) struct EnsembleWiring {
     pub(super) peers: PeerOptions,
     pub(super) election_port: Vec<Listener>,

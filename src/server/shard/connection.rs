@@ -85,8 +85,8 @@ pub(super) enum Stage {
     Connecting,
     /// The session is established.
     Open,
-    /// The session moved to another server at the given time
-    /// ([`ToShard::Left`](crate::replica::message::ToShard::Left)).
+    /// The session has moved to another server ([`ToShard::Left`](crate::replica::message::ToShard::Left)). The value
+    /// is the time at which the shard learned of the move.
     Left(Instant),
     /// No more requests are executed. The connection closes once the requests in progress are answered.
     Finishing,
@@ -156,7 +156,7 @@ pub(super) struct ConnectionStats {
 }
 
 impl ConnectionStats {
-    /// Counts a response. Its latency is recorded later, when it is written to the socket.
+    /// Counts a response. Its latency is recorded later, when the response is written to the socket.
     pub(super) fn answered(&mut self, op: OpCode, xid: Xid, zxid: Zxid, now: Instant) {
         self.answered += 1;
         self.last_op = Some(op);
@@ -209,7 +209,8 @@ pub(super) struct Connection {
     /// The number of request bytes that have been read but not yet handled. They belong to incomplete requests, or to
     /// requests that wait while the connection is paused.
     read_ahead: usize,
-    /// This connection's contribution to [`Load::unfreed`].
+    /// The bytes of requests that are still in this connection's buffer after it was closed. They are included in the
+    /// shard's total, [`Load::unfreed`].
     unfreed: usize,
     /// The number of bytes that were in the socket's receive buffer when [`Connection::has_unread_news`] last checked.
     unread: usize,
@@ -284,7 +285,7 @@ impl Connection {
         }
     }
 
-    /// Whether the reader task has to wait.
+    /// Whether the task that reads this connection's socket must pause.
     #[expect(clippy::inline_always, reason = "the call cost 0.7 % of a read")]
     #[inline(always)]
     pub(super) fn is_paused(&self) -> bool {

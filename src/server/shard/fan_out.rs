@@ -55,9 +55,9 @@ pub(super) struct FanOut<'c> {
 /// How much more work may be done before the remaining changes are [postponed](super::postponed).
 #[derive(Clone, Copy)]
 pub(super) struct Allowance {
-    /// The number of watches that may be visited.
+    /// How many more watches the shard may visit while it fires events.
     pub(super) visits: usize,
-    /// The number of tree changes whose watches may still be fired.
+    /// The number of further tree changes for which the shard may fire watches.
     pub(super) changes: usize,
 }
 
@@ -132,7 +132,8 @@ impl State {
         }
     }
 
-    /// Sends one watcher its events from the pending burst, before that burst fires for all watchers.
+    /// Sends `watcher` its events from the pending burst right away. The other watchers get their events later, when
+    /// the burst fires.
     #[inline]
     pub(super) fn tell_pending(&mut self, options: &ShardOptions, fan_out: &mut FanOut<'_>, watcher: Watcher) {
         let Some(pending) = &mut fan_out.pending else { return };
@@ -171,7 +172,7 @@ impl State {
 
     /// Copies an event to a watcher that is allowed to see it.
     fn tell(&mut self, options: &ShardOptions, change: &Change, watcher: Watcher, hearers: &mut Hearers) {
-        // Nothing is sent after a connection's last response.
+        // Skip a connection that has already been given its last response, because no event may follow that response.
         let connection = self.connections.get_mut(watcher.0).filter(|connection| connection.stage != Stage::Ending);
         let Some(connection) = connection else {
             return;

@@ -108,7 +108,8 @@ impl State {
         self.begin_word(shard, word);
     }
 
-    /// The command's output, if it needs neither the replica nor files.
+    /// Returns the command's output if this shard can produce it immediately. Returns `None` if the command needs data
+    /// from the replica or from files.
     fn answer_at_once(&self, shard: &Shard, word: Word) -> Option<String> {
         let status = || self.status_of_one(shard, word);
         match word {

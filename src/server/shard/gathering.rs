@@ -201,7 +201,7 @@ fn parts<T: 'static>(gathered: &Gathered) -> impl Iterator<Item = &T> {
     gathered.parts.iter().filter_map(|part| part.0.downcast_ref())
 }
 
-/// Merges the measurements of all threads since the last `srst`.
+/// Merges the measurements that all threads have recorded since `srst` last reset the statistics.
 pub(in crate::server) fn recorded(gathered: &Gathered) -> Recorded {
     let mut stats = ShardStats::default();
     for part in parts::<ShardPart>(gathered) {

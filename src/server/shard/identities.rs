@@ -8,10 +8,12 @@ use crate::pipeline::auth;
 use crate::wire::acl::Id;
 use crate::wire::quorum;
 
-/// The limit for one connection's identities. It is enough for a gateway with a thousand credentials.
+/// The maximum total size of one connection's identities, in bytes. It is enough for a gateway with a thousand
+/// credentials.
 const BYTES_MAX: usize = 128 << 10;
 
-// The leader must accept all identities that a learner forwards.
+// A learner forwards a connection's identities to the leader. So the limit here must not exceed the size that the
+// leader accepts.
 const _: () = assert!(BYTES_MAX <= quorum::IDENTITIES_BYTES_MAX);
 
 /// The error when a connection's identities are too large or too many. Their total size must not exceed [`BYTES_MAX`].

@@ -94,7 +94,8 @@ impl State {
 }
 
 impl Shard {
-    /// Checks for a newer lease if the shard's copy of the lease expires before `turn_end`.
+    /// Makes the shard's copy of the lease last until `turn_end`, if possible. If the copy expires earlier, the shard
+    /// checks whether the replica has granted a newer lease.
     pub(super) fn renew_lease(self: &Rc<Self>, turn_end: Instant) {
         if turn_end <= self.state.borrow().lease {
             return;
@@ -102,8 +103,8 @@ impl Shard {
         let until = self.shared.lease.until();
         if turn_end <= until {
             self.state.borrow_mut().lease = until;
-            // Before answering clients, process the session closures that the replica sent before it granted this
-            // lease.
+            // The replica may have closed sessions before it granted this lease. Process the replica's messages first,
+            // so that the shard does not answer a client whose session is closed.
             self.take_inbox();
             self.state.borrow_mut().is_silent = false;
         }

@@ -16,7 +16,8 @@ pub(super) struct Load {
     /// unanswered `multi` requests of closed connections.
     pub(super) multi_bytes: Cell<usize>,
     pub(super) abandoned_multi_bytes: Cell<usize>,
-    /// Bytes of unsent responses and events, and of requests that are incomplete or were read ahead.
+    /// The total bytes that the connections buffer. This counts unsent responses and events, partly received requests,
+    /// and requests that were read ahead.
     pub(super) held: Cell<usize>,
     /// The size of the requests that remain in the buffers of closed connections. These bytes count here, and not in
     /// `held`, until the connection's task frees them.

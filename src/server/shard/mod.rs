@@ -384,7 +384,8 @@ impl Shard {
             return false;
         }
         let goal = self.shared.newest.load(Ordering::SeqCst);
-        // The message that carries the version `goal` is nearly always in the inbox already.
+        // Process the inbox before waiting. The replica's message with the version `goal` has nearly always arrived
+        // already.
         self.take_inbox();
         if self.state.borrow().is_stopping
             && let Some(main) = &self.inbox.borrow().main
@@ -462,7 +463,8 @@ impl Shard {
         if state.dirty.is_empty() {
             state.dirty = dirty;
         }
-        // The sending task runs after all ready reader tasks, so its batch also includes their requests.
+        // Wake the task that sends requests to the replica. It runs after the reader tasks that are ready now, so their
+        // requests join the same batch.
         if send && let Some(sender) = &state.sender {
             sender.wake_by_ref();
         }
@@ -494,7 +496,8 @@ impl Shard {
                 std::mem::take(&mut state.outgoing)
             };
             if self.to_replica.send(ToReplicaInbox::Shard(batch)).await.is_err() {
-                // The replica is gone, so the server is stopping. The shard is notified separately.
+                // The replica is gone, so the server is stopping. This task need not stop the shard, which gets its own
+                // notification.
                 let state = &mut *self.state.borrow_mut();
                 state.is_sending = false;
                 state.waiting_for_send.drain(..).for_each(Waker::wake);
@@ -621,7 +624,8 @@ impl State {
         }
     }
 
-    /// Resumes paused connections once the queued requests are within the shard's limit.
+    /// Resumes the connections that were paused because the shard had queued too many bytes of requests. They stay
+    /// paused while the shard is over that limit.
     fn make_room(&mut self, options: &ShardOptions) {
         self.admit_multis();
         if self.waiting_for_room.is_empty() || self.load.queued.get() > options.queued_bytes_max {
@@ -635,7 +639,8 @@ impl State {
         }
     }
 
-    /// Closes the connections with the largest backlogs until the total is within the limit.
+    /// Closes connections until the shard's buffers are within the memory limit again. It starts with the connection
+    /// that has the most unsent output and unhandled input.
     fn shed(&mut self, options: &ShardOptions) {
         while self.load.is_too_much() {
             // Skip connections that are already closing, because they will release their backlog anyway.

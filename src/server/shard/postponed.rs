@@ -67,10 +67,11 @@ const LOOKUPS_MAX: usize = 16 << 10;
 /// with few watches is therefore checked even after that budget is used up.
 const FREE_LOOKUPS: u32 = 64;
 
-/// The postponed work of a shard. It exists only while such work is left.
+/// The watches that a shard has yet to fire, and the responses that wait for them. This value exists only while some of
+/// that work remains.
 pub(super) struct Postponed {
     segments: VecDeque<Unfinished>,
-    /// The paths of all postponed changes, including those that a slice has already fired.
+    /// The paths of all postponed changes. A path stays in this set even after the shard has fired its watches.
     changed: ChangedPaths,
     /// Connections that watch none of the `changed` paths.
     unaffected: HashSet<ConnectionId>,
@@ -82,7 +83,7 @@ pub(super) struct Postponed {
     added_changes: usize,
 }
 
-/// A segment whose watches have not all fired.
+/// A part of a batch (a segment) that the shard has not finished, because some of its watches have yet to fire.
 struct Unfinished {
     published: Arc<Published>,
     /// The segment's index in `published`.
@@ -103,7 +104,8 @@ impl Postponed {
     /// until all postponed changes have fired.
     #[cold]
     pub(super) fn admits(&mut self, connection: &mut Connection, watches: &WatchTable, frame: &[u8]) -> bool {
-        // A handshake has no request header.
+        // The first frame of a connection is the connect request. It has no request header to check, and is always
+        // allowed.
         if connection.stage == Stage::New {
             return true;
         }
@@ -286,13 +288,14 @@ impl Shard {
 
     /// The task that runs the slices until no postponed work is left.
     async fn fire_postponed(self: Rc<Self>) {
-        // Keep the slices short, because a write from another client has to wait for several slices.
+        // Keep the slices short. Several slices run while the shard handles a single write from another client, so long
+        // slices would delay that write.
         let visits = self.options.watch_visits_max.div_ceil(2);
         while self.state.borrow().postponed.is_some() {
             yield_now().await;
             self.fire_slice(Allowance { visits, changes: SLICE_CHANGES });
         }
-        // The reader tasks of the released connections run during this yield.
+        // The connections that waited for the postponed work can now continue. Yield so that their reader tasks run.
         yield_now().await;
         self.state.borrow_mut().has_slice_task = false;
     }
@@ -316,7 +319,8 @@ impl Shard {
         }
         {
             let state = &mut *self.state.borrow_mut();
-            // `take_segment` switched to older versions for the queued reads. Switch back.
+            // To answer queued reads, `take_segment` switched the shard to older versions of the tree. Switch back to
+            // the newest version.
             state.version = newest;
             if postponed.segments.is_empty() {
                 state.release(&postponed.held);

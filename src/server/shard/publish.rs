@@ -44,9 +44,10 @@ const PORTION_BYTES: usize = 4 << 20;
 pub(super) struct Progress {
     /// The number of changes whose watches have fired.
     pub(super) fired: usize,
-    /// The number of responses that were delivered.
+    /// The number of this segment's responses that the shard has already delivered to their connections.
     pub(super) delivered: usize,
-    /// The connections whose queued reads run at the end of the segment.
+    /// The connections whose queued reads were waiting for a response in this segment. The shard runs those reads after
+    /// it has processed the segment.
     pub(super) unblocked: Vec<ConnectionId>,
 }
 

@@ -60,7 +60,7 @@ impl Received {
         }
     }
 
-    /// Frees the buffer if it is empty: an idle connection owns none.
+    /// Frees the buffer if it is empty, so that an idle connection holds no buffer memory.
     pub(super) fn release(&mut self) {
         if self.len() == 0 {
             *self = Self::default();

@@ -366,7 +366,8 @@ impl State {
         }));
     }
 
-    /// Handles `auth`: adds the identity, or responds with an error and closes the connection.
+    /// Handles an `auth` request. On success, adds the client's identity to the connection. On failure, responds with
+    /// an error and closes the connection.
     fn authenticate(&mut self, options: &ShardOptions, slot: u32, header: RequestHeader, body: &[u8]) -> Flow {
         let connection = self.connections.get_mut(slot).expect("the connection being read exists");
         let Ok(request) = AuthRequest::decode(&mut Reader::new(body)) else {
@@ -383,7 +384,8 @@ impl State {
             return Flow::Close;
         }
         let proved = match request.auth {
-            // The TLS handshake has already authenticated the certificate's identity.
+            // The connection already has its `x509` identity from the TLS handshake. Accept the request, and add
+            // nothing.
             _ if request.scheme == "x509" && connection.identities.iter().any(|id| id.scheme == "x509") => {
                 Ok(Vec::new())
             }

@@ -49,7 +49,8 @@ const CHILD_BYTES: usize = 32;
 pub(super) struct Rounds {
     /// Bytes of responses produced in this round.
     bytes: usize,
-    /// Estimated response size of the connection that is about to join the line.
+    /// The estimated size of the next response for the connection that is about to join `line`. The method `wants` sets
+    /// this field just before the connection starts to wait.
     wanted: usize,
     /// The waiting connections. Each entry holds the connection's slot, its estimated response size and its waker.
     line: VecDeque<(u32, usize, Waker)>,

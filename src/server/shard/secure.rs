@@ -1,7 +1,8 @@
 //! TLS on a client connection: the handshake and decryption. [`super::secured`] encrypts the responses.
 //!
 //! These limits bound the resources that TLS clients can use:
-//! - [`TlsOptions`] limits the duration of handshakes and their number over all shards.
+//! - [`TlsOptions`] limits how long a handshake may take. It also limits how many handshakes may be in progress on all
+//!   shards together.
 //! - [`Handshakes`](super::handshakes::Handshakes) runs only a few handshake steps before it lets other tasks run.
 //! - rustls buffers one incoming record, or one handshake message of at most 64 KiB.
 

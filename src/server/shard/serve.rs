@@ -343,7 +343,8 @@ impl Shard {
                     Self::all_said(connection);
                     return;
                 }
-                // More plaintext remains to be encrypted. The writer task sends it.
+                // The socket took all the bytes, but more output remains, such as responses that are not encrypted yet.
+                // The task spawned below sends the rest.
             }
             Ok(len) => drop(unsent.drain(..len)),
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}

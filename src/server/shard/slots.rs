@@ -22,7 +22,8 @@ impl<T> Default for Slots<T> {
 }
 
 impl<T> Slots<T> {
-    /// Inserts `make(slot, generation)` and returns the slot.
+    /// Stores the value that `make` returns in a free slot, and returns the slot's index. `make` receives that index
+    /// and the slot's generation counter, which changes each time the slot is reused.
     pub(in crate::server) fn insert(&mut self, make: impl FnOnce(u32, u32) -> T) -> u32 {
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(Slot { generation: 0, thing: None });
@@ -45,7 +46,7 @@ impl<T> Slots<T> {
         self.slots.get_mut(slot as usize)?.thing.as_mut()
     }
 
-    /// Whether the slot exists, free or taken. Slots are numbered from 0 without gaps.
+    /// Whether the slot exists. It does not matter whether the slot is in use. Slots are numbered from 0 without gaps.
     pub(in crate::server) fn has_slot(&self, slot: u32) -> bool {
         (slot as usize) < self.slots.len()
     }

@@ -28,7 +28,7 @@ impl Shard {
         }
     }
 
-    /// Tells the other shards how much of the budget this one uses.
+    /// Tells the other shards how much memory this shard's watches use.
     pub(super) fn report_watch_bytes(&self, state: &State) {
         self.shared.watch_bytes[usize::from(self.number)].store(state.watches.bytes(), Ordering::Relaxed);
     }

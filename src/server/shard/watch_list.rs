@@ -43,7 +43,7 @@ impl WatchList {
         starts.zip(&self.ends).map(|(start, end)| (&self.text[start.0..end.0], &self.sessions[start.1..end.1]))
     }
 
-    /// The approximate size of a listing that repeats each path for each of its sessions.
+    /// Estimates the size in bytes of a listing that prints each path once for every session that watches it.
     pub(super) fn expanded_bytes(&self) -> usize {
         self.iter().map(|(path, sessions)| (path.len() + ENTRY_BYTES) * sessions.len()).sum()
     }

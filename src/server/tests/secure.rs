@@ -90,7 +90,8 @@ fn a_connection_at_its_tls_key_limit_is_closed_after_its_pending_responses() {
     server.stop();
 }
 
-/// Each handshake costs the server a signature. Many concurrent handshakes must not starve a connected client.
+/// Many concurrent TLS handshakes must not starve a client that is already connected. Handshakes are slow, because the
+/// server computes a signature for each one.
 #[test]
 fn a_client_is_served_between_the_handshakes_of_others() {
     const HANDSHAKES: usize = 200;

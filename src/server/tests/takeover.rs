@@ -58,8 +58,8 @@ fn a_standalone_server_prevents_session_hijacking() {
     assert!(is_served(&owner));
     server.stop();
 
-    // A session's password stays valid across restarts, even after the server switches to Apache's predictable
-    // passwords.
+    // A session's original password stays valid across restarts. This holds even after `session_keys` is turned off,
+    // which makes the server issue Apache's predictable passwords.
     let mut options = Options::in_folder(folder.path());
     let server = Server::start(options.clone()).expect("starts again");
     assert!(come(server.address(), session, apaches(session)).is_none());

@@ -31,7 +31,7 @@ use crate::wire::jute::{Put, Reader};
 use crate::wire::op::OpCode;
 use crate::wire::txn::{Txn, TxnDigest, TxnHeader, TxnRecord};
 
-/// Bytes of the snapshot that are buffered before a write.
+/// How many bytes of the snapshot the export buffers before it writes them to the file.
 const SLICE_LEN: usize = 256 << 10;
 
 /// The format version in the header of snapshots and logs.
@@ -90,7 +90,7 @@ pub trait Target {
 pub struct Exported {
     /// The zxid of the last exported transaction.
     pub zxid: Zxid,
-    /// The number of znodes in the newest state.
+    /// The number of znodes in the newest exported state.
     pub znodes: u64,
     /// The number of sessions in the newest exported state.
     pub sessions: u64,

@@ -14,7 +14,7 @@ use crate::storage::epochs::{self, EpochChange, Epochs};
 use crate::storage::error::StorageError;
 use crate::storage::image::ImageSource;
 
-/// The epochs of Apache's server, for a member of an ensemble.
+/// Returns the accepted and the current epoch that an ensemble member imports from Apache's folder.
 ///
 /// # Errors
 /// If the epochs contradict each other or the last zxid (`last`). An Apache server would also refuse to start in that

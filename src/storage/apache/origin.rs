@@ -87,7 +87,8 @@ impl Standing {
         }
     }
 
-    /// The current epoch and last zxid, as an election compares them.
+    /// The current epoch and the last zxid. An election compares these two values, in this order, to find the newest
+    /// history.
     pub fn rank(&self) -> (Epoch, Zxid) {
         (self.current.unwrap_or_else(|| self.last().epoch()), self.last())
     }
@@ -119,7 +120,7 @@ pub struct OwnEnd {
 }
 
 impl OwnEnd {
-    /// Whether our folder ends with the same transaction as Apache's.
+    /// Whether the history in our folder and the history in Apache's folder end with the same transaction.
     fn is_end_of(&self, apache: &Standing) -> bool {
         let is_same_time = |time_ms| apache.log_end.is_none_or(|end| end.time_ms == time_ms);
         self.zxid == apache.last() && self.time_ms.is_none_or(is_same_time)
@@ -131,7 +132,7 @@ impl OwnEnd {
 pub enum Decision {
     /// Use our folder.
     Own,
-    /// Use our folder, although it may lack transactions that the Apache server has acknowledged.
+    /// Use our folder, even though it may lack transactions that the Apache server has acknowledged.
     OwnInDoubt,
     /// Use Apache's folder.
     Apache,
@@ -317,7 +318,7 @@ mod tests {
             // The operator chose our folder although Apache's folder had different data.
             let chosen = Origin { own: OTHER_STATE, ..origin };
             assert_ne!(decide(&later, Some(&chosen), Some(&own(2, 70, 2000))), Decision::Apache);
-            // Our folder has no `origin` file, because an earlier release wrote it.
+            // An earlier release of this server created our folder, so the folder has no `origin` file.
             assert_eq!(decide(&then, None, Some(&own(2, 50, 2000))), Decision::Own);
             let expected = if is_member { Decision::Apache } else { Decision::Unknown };
             assert_eq!(decide(&later, None, Some(&own(2, 50, 2000))), expected);

@@ -74,9 +74,11 @@ pub enum Pushed {
     },
 }
 
-/// Reads the body of a fuzzy snapshot, which may contain changes after its zxid.
+/// Reads the body of an Apache snapshot. Such a snapshot is fuzzy: it may contain changes that were made after the
+/// snapshot's zxid.
 ///
-/// These changes are replayed as transactions. Two cases need special handling:
+/// After loading the snapshot, the caller replays the log, which contains those changes again. Two cases need special
+/// handling:
 ///
 /// - A znode created after the zxid is left out, so that its transaction creates it as on every other server. (Apache
 ///   keeps it and skips the creation.)

@@ -97,7 +97,8 @@ impl State {
         // Set the tree's zxid to the file's last zxid by applying a failed transaction, which changes nothing else.
         let header = TxnHeader { session: SessionId::NONE, cxid: 0, zxid, time: WallTime(0), op: OpCode::ERROR };
         tree.apply(&header, &Txn::Error { err: ErrorCode::OK }, &mut Vec::new());
-        // Clear the configuration, which may list another ensemble's members. A member writes its own at startup.
+        // Clear the ensemble configuration in the tree, because the snapshot may come from another ensemble. Each
+        // member writes its current configuration into the tree when it starts.
         tree.set_config(b"", Zxid::ZERO, WallTime(0), &mut Vec::new());
         // Stop deriving session passwords from the session key, and use Apache's algorithm instead. The snapshot may
         // hold sessions that an Apache server created, and Apache does not use that key for its passwords.

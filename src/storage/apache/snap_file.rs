@@ -42,7 +42,7 @@ pub struct Snapshot {
     pub tree: Tree,
     /// The timeout of each session, in milliseconds.
     pub sessions: BTreeMap<SessionId, i32>,
-    /// The zxid of the newest transaction whose changes the tree may contain.
+    /// The tree contains no changes from transactions after this zxid.
     pub newest: Zxid,
 }
 
@@ -131,7 +131,8 @@ impl Sealed<'_> {
         }
     }
 
-    /// Verifies the checksums and returns the highest zxid in the trailer.
+    /// Reads the snapshot's trailer and verifies its checksums. Returns the highest zxid in the trailer, or zero if the
+    /// trailer holds no zxid.
     fn trailer(&mut self, mut rest: Vec<u8>) -> Result<Zxid, StorageError> {
         // The trailer is at most this long. Anything after it is ignored.
         let len_max = (3 * SEAL_LEN + DIGEST_LEN + LAST_ZXID_LEN + 1) as u64;
@@ -147,7 +148,7 @@ impl Sealed<'_> {
             DIGEST.. => &[DIGEST_LEN],
             // A server with digests disabled writes only the last zxid.
             LAST_ZXID => &[LAST_ZXID_LEN],
-            // The digest and the last zxid are optional, so they are ignored if they are truncated.
+            // The trailer holds no complete digest or last zxid. Both are optional, so ignore any partial one.
             _ => &[],
         };
         for &len in parts {

@@ -282,7 +282,8 @@ impl TxnLog {
     }
 }
 
-/// Returns a record's checksum, and its length if the length is plausible.
+/// Decodes the checksum and the length from a record's header. The length is `None` if it is too small or too large to
+/// be valid.
 fn decode_head(head: &[u8; HEAD_LEN]) -> (u64, Option<usize>) {
     let sum = u64::from_be_bytes(*head.first_chunk().expect("12 bytes"));
     let len = i32::from_be_bytes(*head.last_chunk().expect("12 bytes"));

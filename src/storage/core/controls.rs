@@ -1,4 +1,5 @@
-//! Queues the commands that must run between two appends: truncation, saving the epochs, installing a snapshot.
+//! Queues the commands that cannot run while an append is in flight. These commands truncate the log, save the epochs
+//! or install a snapshot.
 
 use std::collections::VecDeque;
 

@@ -22,7 +22,8 @@ pub(super) struct Frames {
     pub(super) end: Position,
     /// The end of the frames reported as durable.
     pub(super) durable: Position,
-    /// The end of the frames that survive a power failure. Equals `durable` if `force_sync` is on.
+    /// The end of the frames that would survive a power failure. If `force_sync` is on, this equals `durable`.
+    /// Otherwise it can lag, because frames are reported as durable before they are synced.
     pub(super) synced: Position,
     /// Total number of records submitted.
     pub(super) records: u64,
@@ -48,7 +49,8 @@ pub(super) struct Append {
 }
 
 impl Frames {
-    /// Continues a log that is durable through `end`.
+    /// Creates an empty frame queue for an existing log. That log is durable up to position `end`, where the next frame
+    /// will start.
     pub(super) fn after(end: Position) -> Self {
         Self { queue: VecDeque::new(), write: FrameWrite::Idle, end, durable: end, synced: end, records: 0 }
     }

@@ -23,14 +23,15 @@ use crate::storage::log::format::{SegmentHeader, segment_sequence};
 use crate::storage::snapshot::SnapshotReader;
 use crate::storage::snapshot::format::snapshot_zxid;
 
-/// The suffix of the files that are kept after a snapshot has replaced them.
+/// The suffix that marks the old local files after a snapshot from the leader has replaced them.
 pub const KEPT_SUFFIX: &str = ".replaced";
 
 /// The size limit for the `.replaced` files, in bytes. When a snapshot from the leader replaces the local files, the
 /// server normally keeps those files. If their total size exceeds this limit, it keeps none of them.
 const KEPT_BYTES_MAX: u64 = 16 << 30;
 
-/// The `.replaced` files are removed once this many snapshots have been written after the leader's snapshot.
+/// After installing a snapshot from the leader, the server keeps the `.replaced` files until it has written this many
+/// snapshots of its own.
 const LATER_SNAPSHOTS: usize = 2;
 
 /// Whether `name` is the name of a snapshot or log segment, followed by the suffix `.replaced`.
@@ -80,7 +81,7 @@ fn log_of(disk: &mut dyn Disk, name: &str) -> Result<Option<u64>, StorageError> 
 #[derive(Default)]
 pub(super) struct Kept {
     pub(super) files: Vec<String>,
-    /// Number of snapshots taken after the leader's snapshot.
+    /// The number of snapshots that this server has written since it installed the leader's snapshot.
     later: usize,
 }
 

@@ -262,7 +262,8 @@ impl LogCore {
         // could start, run the work now, before the next frame.
         let is_turn_first = self.background.take_turn() && !self.is_appending();
         if !is_turn_first && self.submit_append(disk)? {
-            // Return before any background work, so that the caller collects the frame's completion without delay.
+            // A log frame was just submitted. Return without doing background work, so that the caller notices at once
+            // when the write completes.
             self.report_room();
             return Ok(true);
         }
@@ -270,7 +271,7 @@ impl LogCore {
         if self.background.is_free() {
             again = self.do_background(disk)?;
         }
-        // A segment may have become ready, which unblocks queued batches.
+        // The background work may have prepared a segment that queued batches were waiting for, so try to append again.
         again |= self.submit_append(disk)?;
         self.report_room();
         Ok(again)

@@ -39,7 +39,8 @@ const REST_BEHIND: Duration = Duration::from_millis(10);
 
 const SUFFIX: &str = ".purged";
 
-/// Whether a file has been purged and only awaits removal.
+/// Whether `name` is a file that a purge has marked for removal. A purge marks a file by adding the suffix `.purged` to
+/// its name.
 pub(super) fn is_purged(name: &str) -> bool {
     let is_ours =
         |name| snapshot_zxid(name).is_some() || segment_sequence(name).is_some() || is_damaged(name) || is_kept(name);
@@ -50,7 +51,7 @@ pub(super) fn is_purged(name: &str) -> bool {
 /// removal progresses.
 #[derive(Default)]
 pub(super) struct Purge {
-    /// The log after this zxid is still needed by another server.
+    /// Another server still needs the records whose zxid is higher than this one.
     kept_after: Option<Zxid>,
     /// Files selected for the purge, but not yet renamed.
     chosen: Vec<String>,
@@ -93,7 +94,7 @@ impl Purge {
         self.written = if self.dying.is_empty() { 0 } else { self.written + len as u64 };
     }
 
-    /// The time left until the current pause ends.
+    /// The purge pauses between its steps. Returns how much of the current pause is left.
     pub(super) fn rest(&self, now: Instant) -> Duration {
         let rest = if self.written > PIECE_LEN { REST_BEHIND } else { REST };
         self.rests_since.map_or(rest, |since| rest.saturating_sub(now.since(since)))

@@ -85,7 +85,8 @@ impl Room {
         self.is_report_due = true;
     }
 
-    /// Records that a write ran out of space although its blocks were preallocated.
+    /// Records that a write failed because the disk was full, even though the file's blocks were preallocated. This
+    /// shows that the file system copies on write.
     pub(super) fn record_refused_write(&mut self) {
         self.copies_on_write = true;
         self.record_failed_allocation();
@@ -126,7 +127,8 @@ impl Room {
 }
 
 impl LogCore {
-    /// Computes the guaranteed space for appends, and reports it if it changed significantly.
+    /// Computes how much log space is guaranteed to be available for appends. Reports that amount if it has changed
+    /// significantly.
     pub(super) fn report_room(&mut self) {
         let rest = self.segments.current.as_ref().map(|segment| segment.len - self.frames.end.offset);
         let ahead = self.segments.next.ready().map(|segment| segment.len - SEGMENT_HEADER_LEN as u64);

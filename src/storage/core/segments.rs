@@ -246,7 +246,8 @@ impl LogCore {
         };
     }
 
-    /// Closes full segments, syncing them first if necessary. Returns whether an operation was started.
+    /// Closes the segments that are full. If one is not synced yet, starts a background sync for it and returns true. A
+    /// later call closes that segment.
     pub(super) fn do_retired(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         while let Some(&Retired { file, synced }) = self.segments.retired.first() {
             if !synced {

@@ -1,4 +1,4 @@
-//! Writes snapshots in slices between appends.
+//! Writes a snapshot one slice at a time, so that log appends can run between the slices.
 //!
 //! A snapshot is written under a temporary name, synced, read back, verified and only then renamed. So every file with
 //! a final snapshot name was once complete on disk. The rename also waits until the log is durable up to the snapshot's
@@ -211,7 +211,7 @@ impl LogCore {
     }
 
     /// Returns the remaining pause before the next slice of the snapshot is written. There is no pause:
-    /// - during an installation, because the whole server waits for it;
+    /// - while a snapshot from the leader is being installed, because the whole server waits for that;
     /// - on a full disk, because writes wait for the purge that follows the snapshot;
     /// - if the log grows much faster than the snapshot, because the next start would have more log to replay.
     pub(super) fn rest_of_snapshot(&self, job: &SnapshotJob, now: Instant) -> Duration {
@@ -430,7 +430,7 @@ impl LogCore {
     }
 }
 
-/// How a slice of work ended.
+/// The outcome of one slice of background work on a snapshot.
 enum Work {
     /// An operation is in flight, or the snapshot must wait for other work.
     UnderWay,

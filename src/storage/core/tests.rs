@@ -127,7 +127,8 @@ impl Rig {
         durable.unwrap_or(0)
     }
 
-    /// Resets the space accounting, as a replica does after a truncation. Only later reports grant space.
+    /// Resets the count of used log space, as a replica does after a truncation. Also drops the reports up to that
+    /// truncation, so that only later `Room` reports grant space.
     fn count_anew(&mut self) {
         let is_change = |report: &Report| matches!(report, Report::Truncated { .. } | Report::Installed { .. });
         let at = self.reports.iter().rposition(is_change).expect("a truncation or installation was reported");
@@ -288,7 +289,8 @@ fn granted_space_suffices_for_batches_of_any_size() {
                 rig.next += 1;
             }
             let batch = builder.finish().expect("some records");
-            // No I/O completes between batches, so the space already granted must suffice.
+            // Let the log core run, but do not complete its disk operations. The test may therefore use only the log
+            // space that the core has already granted.
             rig.core.step(&mut rig.disk);
             while let Some(report) = rig.core.poll_report() {
                 rig.reports.push(report);

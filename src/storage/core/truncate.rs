@@ -36,8 +36,8 @@ impl LogCore {
                     }
                     Rewritten::NoRoom(error) => {
                         self.reopen_unchanged(disk)?;
-                        // The failed truncation removed the preallocated segment. Report the reduced log space before
-                        // reporting the failure.
+                        // The failed truncation removed the preallocated segment, so the log now has less space. Report
+                        // the reduced space before reporting the failure.
                         self.report_room();
                         self.reports.push_back(Report::TruncateImpossible { to, error: error.into() });
                     }
@@ -59,7 +59,7 @@ enum Plan {
     Truncate(Truncation),
     /// There is nothing to truncate, because the log has no record after the truncation point.
     Nothing,
-    /// The history before the truncation point is not available.
+    /// The log cannot be truncated, because the history before the truncation point is no longer available.
     Impossible(StorageError),
 }
 
@@ -67,7 +67,7 @@ enum Plan {
 struct Truncation {
     to: Zxid,
     log_id: u64,
-    /// Sequence number of the segment in which the log continues.
+    /// The sequence number of the new segment that the truncation starts. Later records are appended to that segment.
     sequence: u64,
     surviving: Surviving,
 }
@@ -164,7 +164,8 @@ fn check_snapshot(disk: &mut dyn Disk, zxid: Zxid) -> Result<(), StorageError> {
 
 /// The part of the log that survives a truncation.
 struct Surviving {
-    /// The last frame boundary of the old segments that survives the truncation.
+    /// The end of the last frame that the truncation leaves untouched. The new segment continues the log from this
+    /// position.
     link: Position,
     /// The surviving records after `link`, if the truncation point is inside a frame.
     records: Option<BatchBuilder>,

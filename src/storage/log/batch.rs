@@ -414,7 +414,8 @@ mod tests {
                     batch.prepare(5);
                 }
             }),
-            // Prepare with a chain value that differs from the one used for sealing.
+            // This case passes the wrong starting CRC to `prepare`: 99 instead of 5. `seal` must then compute the CRCs
+            // again.
             Box::new(|batch| batch.prepare(99)),
         ] {
             let (block, after) = merged(prepare);

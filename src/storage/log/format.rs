@@ -152,7 +152,7 @@ pub mod frame_field {
     pub const RECORDS: usize = RECORDS_LEN + 4;
     /// The chained CRC of the last record before this frame.
     pub const CHAIN_BEFORE: usize = RECORDS + 4;
-    /// The chain CRC after the last record.
+    /// The chained CRC of the last record in this frame.
     pub const CHAIN_AFTER: usize = CHAIN_BEFORE + 4;
     /// Zxid of the last record before this frame.
     pub const ZXID_BEFORE: usize = CHAIN_AFTER + 4;
@@ -201,7 +201,8 @@ pub const KIND_RECORDS: u32 = 1;
 /// one and `KIND_RECORDS` are reserved for future formats.
 pub const KIND_BASE: u32 = 2;
 
-/// The temporary name of the first segment after a truncation or an installed snapshot.
+/// A truncation or a snapshot installation starts a new segment. That segment is written under this temporary file name
+/// and then renamed.
 pub const NEW_NAME: &str = "log.new";
 
 /// The byte value that pads the unused part of a frame's CRC table. With this padding, a written sector of the table is

@@ -46,7 +46,8 @@ pub struct LogIndex {
     /// The error that explains why `segments` does not reach further back: the preceding segment is missing or invalid.
     /// `None` if `segments` starts at the beginning of the log.
     pub below: Option<StorageError>,
-    /// Sequence number and length of each segment file after the last one in use, in order.
+    /// The segment files that the log has not used yet, oldest first. They follow the last entry of `segments`. Each
+    /// pair holds a file's sequence number and its length in bytes.
     pub unopened: Vec<(u64, u64)>,
     /// The sequence numbers of the segments that a truncation or an installed snapshot has made obsolete.
     pub void: Vec<u64>,
@@ -58,7 +59,8 @@ impl LogIndex {
     /// Reads all segment headers and the marker file (`log.marker`).
     ///
     /// # Errors
-    /// If the newest segment's header is neither valid nor zero, or the disk fails.
+    /// If the disk fails, or the newest segment's header is invalid. An all-zero header is not an error, because it
+    /// marks an unused segment.
     pub fn read(disk: &mut dyn Disk) -> Result<Self, StorageError> {
         Self::read_back_to(disk, Zxid(i64::MIN))
     }

@@ -136,7 +136,7 @@ impl Marker {
 pub struct Markers {
     /// The newest valid marker.
     pub newest: Option<Marker>,
-    /// The error for a corrupted slot, if any.
+    /// Set if one of the file's two marker slots is corrupted. The error describes the corruption.
     pub damaged: Option<StorageError>,
 }
 

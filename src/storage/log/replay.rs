@@ -357,7 +357,8 @@ impl Replay<'_> {
         self.index.segments.get(self.next + 1).map_or_else(String::new, |above| segment_name(above.header.sequence))
     }
 
-    /// Checks the files that follow the last record, and returns the end of the log.
+    /// Checks that the log really ends where the replay stopped, by looking for evidence of later records in the
+    /// remaining files. Returns where the log ends, and the repairs that it needs.
     ///
     /// # Errors
     /// [`StorageError::Damaged`] or [`StorageError::Missing`] if the log has lost data that was known to be durable.

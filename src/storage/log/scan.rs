@@ -91,7 +91,7 @@ pub enum FrameCheck<'a> {
         end: u64,
         /// Offset of the first unwritten sector.
         hole: u64,
-        /// Whether the frame was acknowledged without a sync.
+        /// Whether the frame was written in a mode that acknowledges writes without syncing them (`forceSync=no`).
         unsynced: bool,
     },
     /// The frame is corrupted: its bytes are neither the intended data nor the zeros that were there before the write.
@@ -247,7 +247,7 @@ fn check_records(header: &FrameHeader, bytes: &[u8]) -> Result<(), (usize, Strin
     Ok(())
 }
 
-/// The state of the last segment after its last valid frame.
+/// Describes what follows the last valid frame in the log's last segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tail {
     /// Only zeros follow, up to the end of the file. Appends can continue in this segment.

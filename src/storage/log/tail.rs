@@ -199,7 +199,8 @@ impl ReplayEnd<'_> {
     fn check_marker(&self, repairs: &mut LogRepairs) -> Result<(), StorageError> {
         if let Some(damaged) = &self.index.markers.damaged {
             if repairs.torn.is_some() {
-                // Without a valid marker, corruption cannot be distinguished from a torn tail.
+                // The log seems to end in a torn write, but the cause could also be corruption. Only the marker could
+                // tell the two apart, and it is damaged. So recovery must fail.
                 return Err(damaged.clone());
             }
             repairs
@@ -213,7 +214,8 @@ impl ReplayEnd<'_> {
             && log_id != marker.log_id
         {
             if self.index.replaced_by().is_some() {
-                // A snapshot replaced the old log, and the server crashed before it removed that log's marker.
+                // The marker file is left over from an older log. A leader's snapshot replaced that log, and the server
+                // crashed before it could remove the marker file.
                 repairs.obsolete.push(MARKER_NAME.to_owned());
                 return Ok(());
             }

@@ -52,7 +52,7 @@ use crate::tree::Tree;
 pub struct Recovered {
     /// The newest state.
     pub tree: Tree,
-    /// The sessions of that state and their timeouts in ms.
+    /// The sessions that exist at the zxid of `tree`, each with its timeout in milliseconds.
     pub sessions: BTreeMap<SessionId, i32>,
     /// The log and its pending repairs, for [`LogCore::open`].
     pub log: UnrepairedLog,
@@ -167,7 +167,8 @@ pub fn load(
     progress: &mut dyn FnMut(Progress),
 ) -> Result<(Tree, BTreeMap<SessionId, i32>), StorageError> {
     let is_there = |name: &String| disk.list().is_ok_and(|entries| entries.iter().any(|entry| entry.name == *name));
-    // After a crash, an installed snapshot may still have its temporary name.
+    // A snapshot from the leader is installed under a temporary name and renamed later. A crash may have prevented the
+    // rename, so try the temporary name first.
     let name = Some(installed_name(zxid)).filter(is_there).unwrap_or_else(|| snapshot_name(zxid));
     let Start { tree, sessions, .. } = load_snapshot(disk, &name, zxid, None, options, progress)?;
     Ok((tree, sessions))

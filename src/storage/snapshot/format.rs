@@ -74,7 +74,8 @@ pub mod field {
 }
 
 const INFO_LEN: usize = 48;
-/// The longest frame that a reader accepts. It exceeds any record that a server accepts.
+/// The maximum frame length that a reader accepts, in bytes. Even the largest record that a server allows fits into
+/// such a frame.
 pub const FRAME_LEN_MAX: usize = 1 << 30;
 
 const _: () = assert!(field::PAYLOAD == 56 && field::PAYLOAD + INFO_LEN <= BLOCK_LEN);
@@ -139,7 +140,7 @@ pub enum FrameKind {
 /// The summary in a snapshot's header and footer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotInfo {
-    /// The version's zxid: the last transaction that the snapshot includes.
+    /// The zxid of the last transaction that the snapshot includes.
     pub zxid: Zxid,
     /// The version of the digest algorithm (Apache's `DigestCalculator`), or 0 without a digest.
     pub digest_version: u32,
@@ -250,7 +251,8 @@ pub struct FrameInfo {
     pub records: u32,
 }
 
-/// Validates the frames of a snapshot in sequence: identity, offset, order and totals.
+/// Validates the frames of a snapshot one after another. Each frame must belong to this snapshot, be at the right
+/// offset and come in the right order. The totals in the footer must match the frames before it.
 #[derive(Clone, Debug)]
 pub struct SnapshotJudge {
     zxid: Zxid,

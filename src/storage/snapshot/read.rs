@@ -49,7 +49,7 @@ pub struct SnapshotReader {
 }
 
 impl SnapshotReader {
-    /// Opens the snapshot of the version at `zxid` and reads its header.
+    /// Opens the snapshot that was taken at `zxid` and reads its header.
     ///
     /// # Errors
     /// [`StorageError::Damaged`] if the header is not valid.

@@ -115,7 +115,8 @@ mod tests {
             for (key, times) in (0..).zip(&times) {
                 map.insert(&mut heap, Touched { key, times: Arc::clone(times) });
             }
-            // Prefetch both present and absent keys, and pass more keys than one call prefetches.
+            // The list of keys includes some that are not in the map. It is also longer than `AHEAD_MAX`, the most that
+            // one call prefetches.
             for first in 0..len + 3 {
                 let keys: Vec<u64> = (first..).step_by(3).take(AHEAD_MAX + 4).collect();
                 let hashes: Vec<u64> = keys.iter().map(|key| Touched::hash(key, SEED)).collect();

@@ -63,7 +63,8 @@ struct Free {
     next_batch: *mut Self,
 }
 
-/// The global lists of surplus batches, by size class.
+/// The global lists of free blocks, one for each size class. A thread that has too many free blocks moves a batch of
+/// them here.
 static PUT_ASIDE: [AtomicPtr<Free>; CLASSES] = [const { AtomicPtr::new(ptr::null_mut()) }; CLASSES];
 
 /// When a thread exits, the unused remainder of its chunk is kept here.
@@ -102,7 +103,8 @@ thread_local! {
     }) };
 }
 
-/// The size class (length in words). `None` if the system allocator serves the layout.
+/// Returns the size class for `layout`, which is the block length in words. Returns `None` if the block must come from
+/// the system allocator instead.
 #[inline(always)]
 fn class_of(layout: Layout) -> Option<usize> {
     (layout.size() <= LEN_MAX && layout.align() <= STEP).then(|| layout.size().div_ceil(STEP).max(CLASS_MIN))
@@ -255,7 +257,7 @@ impl Drop for Own {
                 }
             }
         }
-        // Keep the remainder only if the largest block fits in it.
+        // Leave the unused end of this thread's chunk to other threads, but only if the largest block fits in it.
         if self.rest.len >= CLASSES * STEP {
             let rest = Rest { start: self.rest.start, len: self.rest.len };
             RESTS.lock().unwrap_or_else(PoisonError::into_inner).push(rest);

@@ -1,4 +1,4 @@
-//! Bulk construction of a map when a tree is loaded, without lookups or copies.
+//! Builds a map from all its entries at once, without lookups or copies. This is used when a tree is loaded.
 //!
 //! Inserting a million entries one by one would descend the trie a million times through uncached nodes, and would copy
 //! each bucket as it grows. Instead, this module allocates the leaves contiguously as entries arrive, and then sorts
@@ -76,7 +76,7 @@ impl<E: Entry> Leaves<E> {
     /// Builds one map of all entries and moves its nodes to `heap`.
     ///
     /// # Errors
-    /// If two entries have the same key. Returns a copy of one of them.
+    /// If two entries have the same key. The error holds a copy of one of these entries.
     ///
     /// # Panics
     /// If `heap` has a different seed, or if `Heap::cut` has already been called on it.

@@ -13,7 +13,8 @@
 //! This module derives both masks from the secret seed, so an attacker knows neither. The first mask also depends on
 //! the input hashed so far.
 
-/// Odd constants without structure (the first hexadecimal digits of the fraction of pi).
+/// Arbitrary constants for mixing bits. They are the first hexadecimal digits of pi after the point, with the lowest
+/// bit set to make each number odd.
 const PI: [u64; 4] = [0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7345, 0xa409_3822_299f_31d1, 0x082e_fa98_ec4e_6c89];
 
 /// Hashes bytes with a seed. All 64 bits of the result are well mixed.

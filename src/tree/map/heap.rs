@@ -165,7 +165,7 @@ impl Version {
         self.take_before(usize::from(given_up.0))
     }
 
-    /// Removes and returns a node from one of the first `part` lists in `parts`.
+    /// Removes and returns one retired node. Searches only the first `part` lists in `parts`.
     fn take_before(&mut self, part: usize) -> Option<Node> {
         while self.first_part < part.min(self.parts.len()) {
             let node = self.parts[self.first_part].pop();
@@ -316,7 +316,7 @@ impl Heap {
     /// A newer version stays readable for as long as a `Pin` refers to it.
     ///
     /// # Panics
-    /// If the version is not an ancestor of the current one.
+    /// If the target version `to` is not an ancestor of the current version.
     pub fn rewind(&mut self, to: &Pin) {
         assert!(Arc::ptr_eq(&to.0.graveyard, &self.graveyard), "rewind to a version of another heap");
         let to = to.version();
@@ -415,7 +415,7 @@ impl Heap {
     unsafe fn free(&mut self, node: Node) {
         self.stats.nodes -= 1;
         self.stats.bytes -= node.size();
-        // SAFETY: by this function's contract.
+        // SAFETY: the caller guarantees that the node is not in use and is never used again.
         unsafe { node.free(&mut self.pool) };
     }
 

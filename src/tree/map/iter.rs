@@ -63,7 +63,8 @@ impl<'a, E: Entry> Iter<'a, E> {
         for depth in 0..cursor.depth {
             if depth > 0 {
                 let above = iter.frames[depth - 1];
-                // The parent frame has already advanced past the child that this frame visits.
+                // A frame's `next` points past the child that is being visited. So the child to enter is in the
+                // parent's slot `next - 1`.
                 let child = above.next.checked_sub(1).and_then(|index| above.slots.get(index));
                 if !child.is_some_and(|&child| iter.enter(child)) {
                     break;

@@ -31,7 +31,7 @@
 //! - Use a version's handle (`Map::share`) only while holding a [`Pin`] of that version.
 //! - After taking a handle for a new version with `Map::share`, call [`Heap::cut`] before the next edit.
 //! - Always edit a map with the same heap.
-//! - Never read the parts of a version that were released with [`Pin::give_up`].
+//! - After you release parts of a version with [`Pin::give_up`], never read those parts again.
 //! - Within a version a map has one owner: if an entry is cloned with its nested maps, only one copy may remain.
 //!   [`Map::get_mut`] ensures this. Do not clone an entry with nested maps and insert it again.
 
@@ -218,13 +218,14 @@ impl<E: Entry> Map<E> {
     /// Inserts an entry. Returns true if it replaced an entry with the same key.
     ///
     /// # Panics
-    /// If it would replace an entry with non-empty nested maps. Use [`Map::get_mut`] for those.
+    /// If the key already has an entry whose nested maps are not empty. Use [`Map::get_mut`] to change such an entry.
     pub fn insert(&mut self, heap: &mut Heap, entry: E) -> bool {
         let hash = E::hash(entry.key(), heap.seed());
         let mut trail = Trail::new();
         match self.find(heap.current(), &mut trail, hash, entry.key()) {
             KeyPosition::Own(leaf, _) => {
-                // SAFETY: the leaf is writer-owned, and this map is borrowed exclusively.
+                // SAFETY: the leaf is writer-owned: it was created in the current version, so no reader can see it.
+                // This map is borrowed exclusively.
                 let old = unsafe { &mut (*leaf.as_ptr()).entry };
                 refuse_nested(old);
                 *old = entry;
@@ -249,7 +250,8 @@ impl<E: Entry> Map<E> {
             }
             KeyPosition::OtherBucket(bucket) => {
                 let new = heap.new_leaf(entry, hash);
-                // SAFETY: the trail leads to this bucket.
+                // SAFETY: `find` returned this bucket and recorded the path to it in `trail`, as `push_to_bucket`
+                // requires.
                 unsafe { self.push_to_bucket(heap, trail, bucket, new, hash) };
             }
         }
@@ -283,7 +285,7 @@ impl<E: Entry> Map<E> {
     /// Returns a mutable reference to the entry for `key`. If older versions share that entry, the current version
     /// first gets its own clone of it.
     ///
-    /// The key must stay the same.
+    /// The caller must not change the entry's key.
     pub fn get_mut(&mut self, heap: &mut Heap, key: &E::Key) -> Option<&mut E> {
         let hash = E::hash(key, heap.seed());
         let mut trail = Trail::new();
@@ -299,7 +301,8 @@ impl<E: Entry> Map<E> {
             }
             KeyPosition::Empty | KeyPosition::OtherLeaf(_) | KeyPosition::OtherBucket(_) => return None,
         };
-        // SAFETY: the leaf is writer-owned, and the result keeps this map borrowed exclusively.
+        // SAFETY: the leaf is writer-owned: it was created in the current version, so no reader can see it. The
+        // returned reference keeps this map borrowed exclusively.
         Some(unsafe { &mut (*leaf.as_ptr()).entry })
     }
 
@@ -593,7 +596,8 @@ impl Heap {
     }
 }
 
-/// Visits the maps nested in an entry, so that the heap can free or rewind them.
+/// A visitor for the maps that an entry contains. It either retires their nodes, so that the heap can free them, or
+/// counts their entries.
 pub struct Nested<'a>(Visit<'a>);
 
 enum Visit<'a> {

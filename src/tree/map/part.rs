@@ -37,7 +37,7 @@ pub struct Passed(pub(super) Part);
 const _: () = assert!(PARTS == u8::MAX as usize + 1);
 
 impl Part {
-    /// The first part. A walk that is still in this part has released nothing.
+    /// The first part. While a walk over the map is in this part, it has not released any part yet.
     pub(super) const FIRST: Self = Self(0);
     /// The last part. It is never released early, only when the whole version is released. A map that is not divided
     /// into parts keeps all its nodes in this part.

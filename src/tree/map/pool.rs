@@ -208,7 +208,7 @@ impl Pool {
         self.chunks_len += other.chunks_len;
     }
 
-    /// Leaks the chunks, for nodes that stay in use forever.
+    /// Leaks the pool's chunks, so that the nodes in them stay valid forever.
     pub(super) fn leak(&mut self) {
         std::mem::forget(std::mem::replace(self, Self::new()));
     }
@@ -276,7 +276,7 @@ mod tests {
             let block = pool.allocate(layout);
             assert!(block.addr().get().is_multiple_of(layout.align()));
             let mark = round as u8;
-            // SAFETY: a fresh block of this length.
+            // SAFETY: the block was just allocated and is `len` bytes long.
             unsafe { block.write_bytes(mark, len) };
             held.push((block, layout, mark));
             if round % 3 != 0 || held.len() > 500 {

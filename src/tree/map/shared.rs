@@ -58,7 +58,7 @@ impl SharedBytes {
             return Self { bytes: NonNull::dangling(), len };
         }
         let layout = Self::layout(len);
-        // The layout includes the reference count, so the layout's size is never zero.
+        // `allocate` requires a non-zero size. That always holds here, because the layout includes the reference count.
         let block = blocks::allocate(layout);
         // SAFETY: the new block is aligned for `Count`, and is large enough for one `Count` plus `len` bytes.
         unsafe {
@@ -162,7 +162,8 @@ impl SharedStr {
     /// The offset of the text within the block, and the text's length.
     #[inline]
     fn place(&self) -> (usize, usize) {
-        // SAFETY: by the invariant, the bytes start with a one-byte or five-byte length.
+        // SAFETY: the type's invariant guarantees that the bytes start with the text's length. That length takes either
+        // one byte or five bytes.
         unsafe {
             match self.0.read() {
                 LONG => (1 + size_of::<u32>(), u32::from_be_bytes(self.0.add(1).cast().read()) as usize),

@@ -642,7 +642,7 @@ fn rewind_twice_with_newer_versions_still_read() {
         world.cut();
     }
     edit(&mut world);
-    // Versions 5 and 6 still have a reader, so they must not change.
+    // Keep a reader on versions 5 and 6. The rewinds below must not change what that reader sees.
     let read: Vec<_> = world.held[4..]
         .iter()
         .map(|held| Held { map: held.map.share(), pin: held.pin.clone(), model: held.model.clone() })

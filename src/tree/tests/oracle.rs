@@ -172,7 +172,8 @@ fn corrupted_transactions_do_not_break_tree_invariants() {
             let mut bytes = records[if below(4) == 0 { below(records.len()) } else { n }].clone();
             for _ in 0..below(4) {
                 let at = below(bytes.len());
-                // Often use characters that occur in paths, so that corrupted paths resemble existing ones.
+                // Half of the time, write a zero byte or a character from the test's paths. Corrupted paths are then
+                // more likely to resemble existing ones.
                 bytes[at] = if below(2) == 0 { b"/a0r\0"[below(5)] } else { below(256) as u8 };
             }
             let Ok(record) = TxnRecord::decode(&bytes) else { continue };

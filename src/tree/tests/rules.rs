@@ -417,7 +417,7 @@ fn writes_update_the_usage_of_the_deepest_quota() {
     assert_eq!(world.tree.view().quota_for("/a"), None);
     world.create("/a/e", "");
     assert_eq!(world.data(STATS), "count=3,bytes=6");
-    // The quota root itself cannot hold a quota.
+    // Limits placed directly under `/zookeeper/quota` do not create a quota.
     world.create("/zookeeper/quota/zookeeper_limits", "");
     world.create("/zookeeper/quota/zookeeper_stats", "");
     assert_eq!(world.tree.view().quotas().count(), 0);

@@ -1,4 +1,4 @@
-//! Tests for the check that detects whether replacing one tree state with another would lose data.
+//! Tests of the succession check. It detects whether replacing one tree state with another would lose data.
 
 use super::rules::World;
 use super::*;
@@ -53,7 +53,7 @@ fn another_history_loses_everything_whatever_its_zxids_are() {
     let mut younger = World::new();
     (0..20).for_each(|number| drop(younger.create(&format!("/new{number}"), "")));
     assert!(lost(&own, &younger).is_some(), "a newer root must not hide the loss of all znodes");
-    // Recreated znodes differ from the originals, although their paths are the same.
+    // Create znodes with the original paths. They are not the same znodes, so the originals still count as lost.
     (0..20).for_each(|number| drop(younger.delete(&format!("/new{number}"))));
     ["/a", "/b"].iter().for_each(|path| drop(younger.create(path, "data")));
     assert!(lost(&own, &younger).is_some());

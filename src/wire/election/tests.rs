@@ -115,7 +115,8 @@ fn handshake_forms_3720() {
     Hello { form: HelloForm::V1, ..v2 }.encode(&mut again);
     assert_eq!(again, hello_bytes(HELLO_V1, 2, "zk2:3888"));
 
-    // If the only address is a wildcard, none remains. The receiver then uses the configured address.
+    // The receiver drops a wildcard address, so this handshake yields no address at all. The receiver then uses the
+    // sender's address from the configuration.
     assert!(read(&hello_bytes(HELLO_V1, 2, "0.0.0.0:3888")).addresses.is_empty());
     assert_eq!(read(&hello_bytes(HELLO_V1, i64::MAX, "a:1")).server, ANONYMOUS_OBSERVER);
 }

@@ -125,7 +125,8 @@ impl Leader {
         if self.phase != LeaderPhase::Established {
             return;
         }
-        // Commit in steps, because the proposals after a reconfiguration need a different quorum.
+        // Each iteration commits only as far as the next reconfiguration, because the proposals after it need a
+        // different quorum.
         while self.retires_at_tick.is_none() && self.commit_up_to_a_reconfiguration() {}
         if self.retires_at_tick.is_some() {
             return;
@@ -146,7 +147,8 @@ impl Leader {
             self.outstanding.iter().take_while(|proposal| proposal.zxid <= held).filter(|proposal| proposal.ends_batch);
         let Some(through) = whole.last().map(|proposal| proposal.zxid) else { return false };
         let reconfigures = self.reconfiguration == Some(through);
-        // If the leader must change, its successor is the voter that has acknowledged the most proposals.
+        // A reconfiguration can require a new leader. In that case, choose the voter that has acknowledged the most
+        // proposals.
         let designated = reconfigures.then(|| self.designated_leader(through));
         while let Some(Proposal { zxid, record, .. }) =
             self.outstanding.pop_front_if(|proposal| proposal.zxid <= through)

@@ -144,7 +144,7 @@ impl Leader {
         }
     }
 
-    /// Called when all committed records have been queued for the learner.
+    /// Sends NEWLEADER to a learner. Call this after all committed records have been queued for that learner.
     fn send_new_leader(&mut self, id: LinkId) {
         let text = Bytes::from(self.configuration_for_new_leader().to_text());
         self.send(id, QuorumPacket::with_data(PacketType::NEWLEADER, self.start_of_epoch(), text));

@@ -25,19 +25,21 @@ const RECONNECT: Duration = Duration::from_secs(2);
 pub(super) struct Keys {
     is_in_use: bool,
     withdrawn: Option<Instant>,
-    /// When a server without key support was last connected.
+    /// The last time that a server without support for session password keys was connected to this leader.
     unable_seen: Option<Instant>,
-    /// Whether a server has reported its key support since the last call to [`Leader::take_key_news`].
+    /// Set when a connecting server reports whether it supports session password keys. [`Leader::take_key_news`] clears
+    /// this flag.
     has_news: bool,
 }
 
-/// The change to the session password key that the leader must propose.
+/// What the leader must propose for the session password key: to use it, or to stop using it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum KeyPlan {
     /// All members support session password keys. Activate a key, or propose the active key again for members that lack
     /// it.
     Use,
-    /// At least one server does not support session password keys. Withdraw the key.
+    /// At least one server does not support session password keys. Stop using the key, and compute session passwords
+    /// with Apache's algorithm instead.
     Withdraw,
 }
 
@@ -61,7 +63,8 @@ impl Leader {
     /// After a server without key support disconnects, the leader waits for `initLimit` before it activates a key. That
     /// server may only be restarting, and its return would force the leader to withdraw the key again.
     pub fn plan_key(&mut self, now: Instant, own: KeyUse, is_in_use: bool) -> Option<KeyPlan> {
-        // Ignore untrusted non-members: clients do not depend on them, and anybody can connect as one.
+        // Ignore what untrusted non-members report about their key support. Clients do not depend on those servers, and
+        // anybody can connect as a non-member.
         let counts = |link: &&Link| link.held.is_some() || link.stage > Handshake::Greeting && !self.is_limited(link);
         let said = || self.links.values().filter(counts).map(|link| link.key);
         let is_any = |key| said().any(|said| said == key);

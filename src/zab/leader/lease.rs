@@ -24,7 +24,8 @@ use crate::time::Instant;
 pub(super) struct Rounds {
     /// The number and start time of each ping round that no quorum has answered yet, oldest first.
     open: VecDeque<(u64, Instant)>,
-    /// The latest time at which a quorum is known to have followed this leader.
+    /// The start time of the newest ping round that a quorum has answered. At that time, a quorum still followed this
+    /// leader.
     confirmed_at: Option<Instant>,
 }
 
@@ -33,7 +34,7 @@ impl Rounds {
         self.open.push_back((round, now));
     }
 
-    /// Records that a quorum has answered this round, and thus all earlier ones.
+    /// Records that a quorum has answered the pings of `round`. This also confirms all earlier rounds.
     pub(super) fn confirmed(&mut self, round: u64) {
         while let Some((_, began)) = self.open.pop_front_if(|(open, _)| *open <= round) {
             self.confirmed_at = self.confirmed_at.max(Some(began));

@@ -36,7 +36,7 @@ pub(super) enum Handshake {
     Resuming,
     /// The leader has sent its history and NEWLEADER. The learner does not count towards commits yet.
     AwaitNewLeaderAck,
-    /// This learner has acknowledged NEWLEADER. The leader still waits for that ACK from a quorum.
+    /// This learner has acknowledged NEWLEADER. The leader is still waiting until a quorum has done so.
     AwaitStart,
     /// UPTODATE was sent.
     Serving,
@@ -52,8 +52,8 @@ pub(super) struct Link {
     pub(super) is_proven: bool,
     /// Whether the learner supports session password keys and has one in use, as reported in its handshake.
     pub(super) key: KeyUse,
-    /// The learner's first packet, kept while the learner waits to join
-    /// ([`Leader::keeps_waiting`](super::Leader::keeps_waiting)).
+    /// The learner's first packet, if the leader has postponed processing it. The leader postpones it for a learner
+    /// that does not support the session password key ([`Leader::keeps_waiting`](super::Leader::keeps_waiting)).
     pub(super) held: Option<QuorumPacket>,
     /// The accepted epoch from the learner's first packet.
     pub(super) accepted: Epoch,
@@ -74,7 +74,7 @@ pub(super) struct Link {
     pub(super) deadline: Instant,
     /// The learner counts as alive up to and including this tick.
     pub(super) alive_until_tick: u64,
-    /// All proposals on this link up to this zxid are durable on the learner.
+    /// The learner has durably logged every proposal that was sent on this link, up to this zxid.
     pub(super) acked: Zxid,
     pub(super) lag: Lag,
     /// Unanswered pings, oldest first. Each entry holds the ping's round number, and the leader's `proposed_bytes` at
@@ -89,7 +89,7 @@ pub(super) struct Link {
     pub(super) taken_bytes: u64,
     /// The last ping round that the learner answered.
     pub(super) confirmed_round: u64,
-    /// In `Serving`: when the learner's last packet arrived.
+    /// When the learner's last packet arrived. This time is meaningful only in the stage `Serving`.
     pub(super) heard: Instant,
     /// The arrival times of the learner's unanswered lease requests, oldest first.
     pub(super) questions: VecDeque<Instant>,

@@ -74,7 +74,8 @@ pub const LINKS_MAX: usize = 512;
 /// down, because its learners do not keep up.
 pub const OUTSTANDING_MAX: usize = 1 << 18;
 
-/// Maximum bytes of uncommitted proposals, enforced like `OUTSTANDING_MAX`.
+/// The total size of uncommitted proposals, in bytes, at which `has_room` turns false. At twice this size the leader
+/// steps down, as with `OUTSTANDING_MAX`.
 pub const OUTSTANDING_BYTES_MAX: usize = 256 << 20;
 
 /// The maximum bytes of proposals that may be queued for one learner. The queue size is estimated from ping responses
@@ -121,7 +122,8 @@ pub enum LeaderAction {
         /// The last record to send.
         through: Zxid,
     },
-    /// Call [`Leader::sent`] when everything queued on this link so far has been sent.
+    /// Asks the caller to wait until the data that is now queued on this link has been sent. The caller must then call
+    /// [`Leader::sent`].
     TellWhenSent {
         /// The learner's connection.
         link: LinkId,
@@ -661,12 +663,12 @@ impl Leader {
         self.options.history
     }
 
-    /// This term's epoch. It can still grow until a quorum has connected.
+    /// The epoch of this leader's term. The leader may still raise it until a quorum has connected.
     pub const fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// The newest proposal; `(epoch, 0)` before the first.
+    /// The zxid of the newest proposal, or `(epoch, 0)` if this leader has not proposed anything yet.
     pub const fn last_proposed(&self) -> Zxid {
         self.last_proposed
     }

@@ -17,7 +17,8 @@ use crate::quorum::{HostPort, Membership};
 /// neither answers the next ping nor disconnects to follow another leader.
 #[derive(Debug)]
 pub(super) struct Unsaved {
-    /// The first ping round after the activation.
+    /// The first ping round after the configuration was activated. Once a quorum has answered this round, that quorum
+    /// has saved the configuration.
     round: u64,
     /// Servers that have disconnected since the activation.
     left: BTreeSet<ServerId>,

@@ -11,7 +11,8 @@ use crate::ids::ServerId;
 use crate::time::Instant;
 use crate::zab::Strangers;
 
-/// Maximum number of connected strangers. No real ensemble adds more servers at once.
+/// The maximum number of strangers that may be connected at once. A new server is a stranger until `reconfig` adds it.
+/// No real ensemble adds more than this many servers at a time.
 const STRANGERS_MAX: usize = 32;
 
 /// How much a leader depends on a learner. The caller limits send queues and snapshot transfers by rank, so that less
@@ -20,7 +21,8 @@ const STRANGERS_MAX: usize = 32;
 pub enum LearnerRank {
     /// The leader may need this learner for a quorum.
     Voter,
-    /// A non-voting member, or a server trusted like one (`zoo.quorum.acceptUnknown`).
+    /// A non-voting member. With `zoo.quorum.acceptUnknown`, a server that no configuration lists can get this rank
+    /// too.
     Observer,
     /// A server that no configuration lists.
     Stranger,
@@ -64,7 +66,8 @@ impl Leader {
         link.stage > Handshake::Greeting && !self.options.is_member(link.server)
     }
 
-    /// Whether the server on this link is a stranger and the operator does not trust strangers.
+    /// Whether the leader must restrict the server on this link. It restricts every stranger (a server in no
+    /// configuration), unless the operator has chosen to accept strangers.
     pub(super) fn is_limited(&self, link: &Link) -> bool {
         self.options.strangers != Strangers::Accepted && self.is_stranger(link)
     }

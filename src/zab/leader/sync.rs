@@ -30,7 +30,7 @@ pub enum SyncPlan {
         /// The learner's last zxid.
         from: Zxid,
     },
-    /// The learner truncates its log after `to`, then receives the leader's records after `to`.
+    /// The learner removes all records after `to` from its log. It then receives the leader's records that follow `to`.
     Trunc {
         /// The learner's last zxid after the truncation.
         to: Zxid,
@@ -50,7 +50,8 @@ pub fn plan(history: &History, peer: Zxid, force_snapshot: bool) -> SyncPlan {
     } else if peer == last_processed {
         SyncPlan::Diff { announce: peer, from: peer }
     } else if peer <= Zxid::ZERO {
-        // An empty learner gets a snapshot, even if the leader's history looks complete (ZOOKEEPER-4352).
+        // A learner without any data gets a snapshot, even if the leader's history seems to go back to the first
+        // transaction (ZOOKEEPER-4352).
         SyncPlan::Snap
     } else if peer > max && !is_epoch_start {
         SyncPlan::Trunc { to: max }

@@ -153,7 +153,8 @@ fn zk1319_zk1291_the_epoch_is_saved_before_it_is_proposed() {
     let mut leader = decided();
     leader.link_opened(NOW, B);
     assert_eq!(feed(&mut leader, B, follower_info(3, 4)), [], "the epoch is not saved yet");
-    // A completion report for the previously saved epochs is ignored.
+    // The leader waits until the new epoch is saved. It ignores an `epochs_saved` call that reports only the old
+    // epochs.
     leader.epochs_saved(NOW, Epoch(4), Epoch(4));
     assert_eq!(actions(&mut leader), []);
     leader.epochs_saved(NOW, EPOCH, Epoch(4));
@@ -484,8 +485,8 @@ fn an_ack_counts_only_on_the_link_on_which_it_came() {
     assert_eq!(feed(&mut leader, B, ack(first)).last(), Some(&LeaderAction::Commit { through: first }));
 }
 
-/// The leader steps down before the zxid counter overflows (ZOOKEEPER-1277). ZOOKEEPER-2789 proposed a longer counter
-/// instead.
+/// The leader steps down before the zxid counter overflows (ZOOKEEPER-1277). ZOOKEEPER-2789 suggested another solution
+/// to the overflow: giving the counter more bits.
 #[test]
 fn zk1277_zk2789_the_leader_steps_down_before_the_counter_overflows() {
     let mut leader = established();
@@ -715,7 +716,8 @@ fn learners_are_pinged_each_half_tick_and_a_quorum_has_to_answer() {
 
 #[test]
 fn a_leader_whose_followers_left_steps_down_within_a_tick() {
-    // The leader finds its links closed, as it would after a SIGSTOP longer than syncLimit.
+    // Simulate a leader that was paused with SIGSTOP for longer than `syncLimit`. When it resumes, its followers have
+    // closed their connections.
     let mut leader = established();
     leader.link_closed(A);
     let mut now = NOW + Duration::from_secs(600);
@@ -1011,7 +1013,8 @@ fn a_learners_lease_request_waits_only_for_the_leaders_lease() {
     let data = revalidated_to_bytes(SessionId::NONE, false);
     let answer = sent(A, QuorumPacket::with_data(PacketType::REVALIDATE, Zxid(-1), data));
     assert_eq!(feed(&mut leader, A, question()), std::slice::from_ref(&answer), "nothing is committed");
-    // A leader that was suspended may have been replaced, so it pings before it answers.
+    // While the leader's process was suspended, another leader may have been elected. So the leader pings its followers
+    // before it answers the lease request.
     let woken = NOW + Duration::from_secs(10);
     leader.woke_up(woken);
     leader.packet(woken, A, question(), &history());

@@ -169,7 +169,7 @@ impl Learner {
     /// Pass `password` if the leader has to check it.
     ///
     /// # Panics
-    /// If synchronization is not complete, like [`Learner::request`].
+    /// If synchronization is not complete. [`Learner::request`] panics in the same case.
     pub fn revalidate(&mut self, session: SessionId, timeout_ms: i32, password: Option<&Password>) {
         if self.may_speak() {
             let data = match password {

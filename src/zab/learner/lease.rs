@@ -25,7 +25,8 @@ use crate::zab::QUESTIONS_MAX;
 
 #[derive(Debug, Default)]
 pub(super) struct Lease {
-    /// The time at which the learner sent the newest lease request that the leader has answered.
+    /// The start of the current lease. When the leader answers a lease request, the lease starts at the time when the
+    /// learner sent that request.
     start: Option<Instant>,
     /// When the unanswered lease requests were sent, oldest first.
     questions: VecDeque<Instant>,
@@ -33,7 +34,8 @@ pub(super) struct Lease {
 }
 
 impl Lease {
-    /// Records that the leader has answered the oldest lease request.
+    /// Records that the leader has answered the oldest pending lease request. The lease now starts at the time when
+    /// that request was sent.
     pub(super) fn answered(&mut self) {
         self.start = self.questions.pop_front().or(self.start);
     }

@@ -3,7 +3,8 @@
 //!
 //! Invariants:
 //! - Records are appended to the log without gaps (ZOOKEEPER-4925).
-//! - Proposals that are uncommitted at NEWLEADER stay in memory until their commit or UPTODATE (ZOOKEEPER-4394).
+//! - Proposals that are still uncommitted when NEWLEADER arrives are not logged yet. Each stays in memory until it is
+//!   committed, or until UPTODATE arrives (ZOOKEEPER-4394).
 //! - The history becomes durable first, then currentEpoch is saved, then NEWLEADER is acknowledged.
 //! - The learner acknowledges NEWLEADER before it acknowledges any proposal.
 //! - Packets are queued while a synchronization step waits for the disk.
@@ -136,8 +137,8 @@ pub enum LearnerAction {
         /// The session id.
         session: SessionId,
     },
-    /// The caller must immediately call [`Learner::touches`] with the sessions that were active since the previous
-    /// call.
+    /// The learner needs to know which sessions were active since the last call to [`Learner::touches`]. The caller
+    /// must pass them to that method immediately.
     TouchesWanted,
     /// Close the link and start an election. This is the last action.
     Abandon {
@@ -299,7 +300,8 @@ impl Learner {
     /// Handles a packet from the leader.
     ///
     /// # Panics
-    /// If a snapshot is being received, because its bytes are not packets.
+    /// If the learner is receiving a snapshot. The snapshot's bytes are not packets, so the caller must not pass them
+    /// here.
     pub fn packet(&mut self, now: Instant, packet: QuorumPacket) {
         assert!(self.phase != LearnerPhase::ReceivingSnapshot, "a packet was read within a snapshot");
         self.heard = now;
@@ -307,7 +309,8 @@ impl Learner {
             return;
         }
         if self.phase.is_blocked() {
-            // SNAP cannot be queued, because the bytes after it are not packets.
+            // The learner is waiting for the disk, so it queues incoming packets. It cannot queue SNAP, because raw
+            // snapshot bytes follow that packet.
             if packet.kind == PacketType::SNAP {
                 return self.abandon("unexpected packet SNAP");
             }
@@ -339,7 +342,8 @@ impl Learner {
         self.heard = now;
         while !self.phase.is_blocked() && self.phase != LearnerPhase::Dead {
             let Some(packet) = self.inbox.pop_front() else {
-                // Free the queue, which may have held hundreds of thousands of packets.
+                // Replace the empty queue to free its memory. It may have grown to hold hundreds of thousands of
+                // packets.
                 self.inbox = VecDeque::new();
                 return;
             };
@@ -358,7 +362,8 @@ impl Learner {
         self.abandon("the leader's connection was closed");
     }
 
-    /// Checks timeouts and sends keep-alives. Call it at [`Learner::timer`], or more often.
+    /// Checks timeouts and sends keep-alives. [`Learner::timer`] returns the time at which the next call is due. Extra
+    /// calls are harmless.
     pub fn tick(&mut self, now: Instant) {
         if self.timer().is_none_or(|at| now < at) {
             return;

@@ -101,7 +101,7 @@ impl Learner {
         }
     }
 
-    /// Reports that a complete, valid snapshot has arrived.
+    /// Tells the learner that a complete, valid snapshot has arrived.
     pub fn snapshot_received(&mut self, now: Instant) {
         if self.phase == LearnerPhase::ReceivingSnapshot {
             self.heard = now;
@@ -305,7 +305,8 @@ impl Learner {
         self.unblocked(now, LearnerPhase::AwaitUpToDate);
     }
 
-    /// Handles UPTODATE: acknowledges the packet, logs the waiting proposals, and acknowledges those that are durable.
+    /// Handles UPTODATE. The learner acknowledges that packet, and logs the proposals that it has held only in memory
+    /// so far. It then acknowledges the proposals that are already durable.
     ///
     /// If this server may have lost acknowledged writes, it delays the ACK of UPTODATE. It sends that ACK only after
     /// the caller has recorded that this server's history is complete again.

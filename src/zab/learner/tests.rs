@@ -136,7 +136,8 @@ fn zk1319_the_accepted_epoch_is_saved_before_it_is_acknowledged() {
     actions(&mut learner);
     let save = LearnerAction::SaveEpochs { accepted: Some(EPOCH), current: None };
     assert_eq!(feed(&mut learner, [leader_info(START)]), [save]);
-    // A completion report for the previously saved epochs is ignored.
+    // The learner waits until the new epoch is saved. It ignores an `epochs_saved` call that reports only the old
+    // epochs.
     learner.epochs_saved(NOW, Epoch(4), Epoch(3));
     assert_eq!(actions(&mut learner), []);
     learner.epochs_saved(NOW, EPOCH, Epoch(3));
@@ -214,7 +215,7 @@ fn zk4646_zk3911_zk3023_new_leader_is_acknowledged_after_the_history_is_durable(
 fn zk4643_zk4785_zk1282_current_epoch_is_saved_after_the_history_and_before_the_ack() {
     let mut learner = in_diff(false);
     feed(&mut learner, [proposal(zxid(4, 8)), commit(zxid(4, 8)), new_leader()]);
-    // A stray `epochs_saved` report does not let the learner continue.
+    // The learner has not asked to save currentEpoch yet, so it must ignore this `epochs_saved` call.
     learner.epochs_saved(NOW, EPOCH, EPOCH);
     assert_eq!(actions(&mut learner), []);
     learner.durable(NOW, zxid(4, 8));
@@ -429,7 +430,8 @@ fn zk3642_zk2872_a_snapshot_is_installed_before_later_records_and_only_if_comple
     let mut learner = registered(false);
     let caused = feed(&mut learner, [packet(PacketType::SNAP, zxid(4, 20))]);
     assert_eq!(caused, [LearnerAction::ReceiveSnapshot { zxid: zxid(4, 20) }]);
-    // An interrupted transfer leaves the disk untouched: the learner only abandons the leader.
+    // The connection closes during the snapshot transfer. The learner abandons the leader, and changes nothing on its
+    // disk.
     learner.closed();
     assert!(is_abandoned(&actions(&mut learner), "closed"));
 
@@ -437,7 +439,7 @@ fn zk3642_zk2872_a_snapshot_is_installed_before_later_records_and_only_if_comple
     feed(&mut learner, [packet(PacketType::SNAP, zxid(4, 20))]);
     learner.snapshot_received(NOW);
     assert_eq!(actions(&mut learner), [LearnerAction::InstallSnapshot { zxid: zxid(4, 20) }]);
-    // An Apache leader may follow its snapshot with transactions that the snapshot already contains.
+    // After a snapshot, an Apache leader may send transactions that the snapshot already contains.
     let more = [proposal(zxid(4, 20)), commit(zxid(4, 20)), proposal(zxid(4, 21)), commit(zxid(4, 21)), new_leader()];
     assert_eq!(feed(&mut learner, more), []);
     learner.snapshot_installed(NOW, zxid(4, 20));

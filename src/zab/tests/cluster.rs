@@ -96,7 +96,7 @@ pub(super) struct Node {
     pub(super) disk: Disk,
     queue: VecDeque<DiskOp>,
     role: Role,
-    /// The log as appended. The disk may lag behind it.
+    /// All records that this node has appended to its log. Some of them may not have reached `disk` yet.
     pub(super) log: Vec<Txn>,
     /// The number of log records applied to the tree.
     pub(super) applied: usize,
@@ -109,7 +109,8 @@ pub(super) struct Node {
 enum Message {
     Open,
     Packet(QuorumPacket),
-    /// A local notification for the leader that its queued packets have been sent.
+    /// Tells the leader that its queued packets have been sent. Unlike a packet, this message does not come from the
+    /// learner.
     Sent,
     /// One part of a snapshot. The flag marks the last part.
     Snapshot(Vec<Txn>, bool),

@@ -59,7 +59,8 @@ fn checked(run: Value) -> Result<Value, String> {
 fn page(title: &str, runs: Vec<Value>) -> String {
     // Escape every "<", because "</" or "<!--" in the data could end the script element or change how it is parsed.
     let data = Value::Array(runs).to_string().replace('<', "\\u003c");
-    // Substitute in a single pass, because the data may itself contain "@SCRIPT@".
+    // Replace all placeholders in one pass over the template. The inserted data may itself contain text such as
+    // "@SCRIPT@", which a second pass would replace by mistake.
     let mut page = String::new();
     let mut rest = PAGE;
     while let Some((before, after)) = rest.split_once('@') {

@@ -36,7 +36,7 @@ pub(super) struct Backlog {
     open_records: u64,
     /// Batches that wait for log space, oldest first, with their record counts.
     held: VecDeque<(Batch, u64)>,
-    /// Whether the backlog has been empty at least once since serving began.
+    /// Whether the backlog has been empty at least once since this learner started to serve clients.
     has_caught_up: bool,
 }
 
@@ -102,7 +102,8 @@ impl Backlog {
         self.held.iter().map(|(batch, _)| batch.cost()).sum()
     }
 
-    /// Whether the learner should read slowly from its leader.
+    /// Whether the learner should read more slowly from its leader. This is the case if the learner is still catching
+    /// up, and more than `HELD_SLOW_BYTES` are waiting for log space.
     pub(super) fn is_far_behind(&self) -> bool {
         !self.has_caught_up && self.held_bytes() > HELD_SLOW_BYTES
     }

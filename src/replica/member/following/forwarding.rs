@@ -51,7 +51,8 @@ impl Forwarding {
         self.waiting.has_line(session)
     }
 
-    /// Forwards a client request to the leader, or answers it locally in request order.
+    /// Forwards a client's request to the leader, unless this server can answer the request itself. In both cases, the
+    /// client receives its responses in the order of its requests.
     pub(super) fn forward_write(&mut self, core: &mut Core, zab: &mut Learner, bodies: &[u8], write: &Write) {
         if self.waiting.has_moved(write.session, write.connection) {
             // The session has moved to another connection, so close this one. Apache would have closed it already.
@@ -159,7 +160,8 @@ impl Forwarding {
 
 /// Forwarding of client handshakes, which create or resume a session.
 impl Forwarding {
-    /// Creates or resumes a client's session, asking the leader unless the session is local.
+    /// Creates or resumes a client's session. This server handles a local session itself. For any other session, it
+    /// asks the leader.
     pub(super) fn forward_connect(&mut self, core: &mut Core, zab: &mut Learner, connect: &Connect) {
         let (connection, session, now) = (connect.connection, connect.session, core.now().instant);
         if session == SessionId::NONE {

@@ -43,7 +43,8 @@ impl Reconfiguration {
     /// configuration must not get its response before then. The caller must send the leader a `sync` with the returned
     /// session id. The wait ends when the leader answers that `sync`.
     ///
-    /// Returns `None` if no client of this server requested the configuration, or if the leader changes.
+    /// Returns `None` if no client of this server requested the configuration. It also returns `None` if the new
+    /// configuration changes the leader.
     ///
     /// The answer to the `sync` proves that a quorum has saved the configuration. Before it answers, the leader waits
     /// until a quorum has responded to a ping or proposal sent after the activation. Each member saves the
@@ -103,7 +104,8 @@ pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u
             ),
         }
     } else {
-        // Skip `can_keep` for configurations received before NEWLEADER, because they may be outdated.
+        // Check whether this server can follow the leader while keeping its own configuration. Skip this check for a
+        // configuration that arrived before NEWLEADER, because it may be outdated.
         let is_current = is_awaited || zab.phase() >= LearnerPhase::AwaitUpToDate;
         if is_current && !can_keep(cx.configurations.active(), text) {
             // With `reconfigEnabled` off, this server cannot switch to the new configuration. An acknowledgment would

@@ -192,7 +192,7 @@ impl Following {
         }
     }
 
-    /// The end of the lease that the leader has confirmed.
+    /// The time at which this learner's lease from the leader expires. `None` if the learner is not serving clients.
     pub(crate) fn lease(&self) -> Option<Instant> {
         self.is_serving().then(|| self.zab.serves_until())
     }
@@ -313,7 +313,8 @@ impl Following {
         self.reconfiguration.finish_if_saved(cx)
     }
 
-    /// Closes the open batch, which holds responses and applied transactions but no log records.
+    /// Closes the open batch and queues it for publishing. The batch holds responses and applied transactions. It has
+    /// no log records, because a learner passes its records to the log separately.
     pub(crate) fn launch(&mut self, core: &mut Core, configurations: &Configurations) {
         let awaits_configuration = self.reconfiguration.take_open_answer(configurations);
         core.launch(Launch { takes_writes: self.is_serving(), awaits_configuration });
@@ -428,7 +429,8 @@ impl Following {
         }
     }
 
-    /// Installs a completely received snapshot, unless it is invalid or must be refused.
+    /// Installs the leader's snapshot once all of it has arrived. Fails if the snapshot is invalid, or if installing it
+    /// would destroy data that this server must not lose.
     fn install_received(&mut self, cx: &mut Context<'_>, zxid: Zxid) -> Step {
         let received = self.uplink.take_snapshot().expect("a snapshot is received before it is installed");
         let (tree, sessions) =
@@ -443,7 +445,7 @@ impl Following {
         }
     }
 
-    /// Applies the proposals up to zxid `through` that have not been applied yet.
+    /// Applies the pending proposals, up to and including the one with zxid `through`.
     fn apply_committed(&mut self, cx: &mut Context<'_>, through: Zxid) -> Step {
         while let Some((zxid, record)) = self.pending.pop_front_if(|(zxid, _)| *zxid <= through) {
             let applied = match self.phase {

@@ -15,7 +15,7 @@ use crate::zab::Learner;
 /// One attempt to follow a leader.
 pub(super) struct Uplink {
     dial: DialId,
-    /// Backoff: the earliest time to connect. `None` once the connection is requested.
+    /// When to connect to the leader, if a backoff delays the attempt. `None` once the attempt has started.
     dial_at: Option<Instant>,
     reader: PacketReader,
     /// The snapshot that is being received. While this is set, bytes from the leader are read as snapshot data instead

@@ -138,7 +138,7 @@ struct Sync {
 /// A placeholder connection id for requests that come from this server itself and not from a client.
 const NOBODY: ConnectionId = ConnectionId { shard: 0, slot: 0, generation: 0 };
 
-/// The requests of all sessions that have not been answered yet.
+/// The unanswered client requests, in one queue per session.
 #[derive(Default)]
 pub(super) struct WaitingLines {
     lines: HashMap<SessionId, VecDeque<Waiting>, FixedState>,
@@ -232,7 +232,7 @@ impl WaitingLines {
         Some((self.pop(session)?, answer))
     }
 
-    /// Drops the session's waiting requests, but keeps the record of which connection is the session's newest.
+    /// Drops the session's waiting requests. The session's newest connection stays recorded in `newest`.
     pub(super) fn forget_requests(&mut self, session: SessionId) {
         self.lines.remove(&session);
     }

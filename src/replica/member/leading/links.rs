@@ -168,7 +168,7 @@ impl Links {
         }
     }
 
-    /// Emits an action for this link, after the packets buffered for it.
+    /// Sends the packets that are buffered for this link, and then emits `action`.
     pub(super) fn emit_in_order(&mut self, core: &mut Core, link: LinkId, action: Action) {
         if let Some(entry) = self.links.get_mut(&link) {
             entry.flush(core, link);

@@ -45,7 +45,7 @@ impl Proposals {
         }
     }
 
-    /// Removes the oldest proposal if it is not after `through`.
+    /// Removes and returns the oldest proposal if its zxid is at most `through`.
     pub(super) fn pop_committed(&mut self, through: Zxid) -> Option<(Zxid, Bytes)> {
         self.proposed.pop_front_if(|(zxid, _)| *zxid <= through)
     }

@@ -139,7 +139,8 @@ impl Leading {
         }
         cx.handover.note_promised(self.zab.promised_beyond().unwrap_or_default());
         cx.core.emit(Action::Listen(false));
-        // Every applied record must be in both the history and the log.
+        // The leader has already applied its uncommitted records to the tree. Add them to the history and the log,
+        // because both must contain every applied record.
         self.proposals.move_to_history(cx.history);
         cx.core.append_unanswered();
     }
@@ -220,7 +221,8 @@ impl Leading {
             acked: learner.acked,
             requests: learner.requests,
             link: self.links.report(learner.link),
-            // A learner that has acknowledged nothing in this epoch may lack all of the epoch's proposals.
+            // The lag is the number of this epoch's proposals that the learner has not acknowledged. If its last
+            // acknowledgment is from an earlier epoch, all of them count.
             lag: if learner.acked.epoch() == last.epoch() {
                 u64::from(last.counter().saturating_sub(learner.acked.counter()))
             } else {
@@ -491,7 +493,8 @@ impl Leading {
         cx.publish_ready();
     }
 
-    /// Moves a session to the learner that its client has connected to.
+    /// Handles a learner's request to revalidate a session, after the session's client has connected to that learner.
+    /// If the request is accepted, the learner becomes the session's owner.
     fn revalidate(&mut self, cx: &mut Context<'_>, link: LinkId, session: SessionId, timeout_ms: i32) {
         cx.stats.count_revalidation();
         if !strangers::can_take_session(&self.zab, cx, link, session) {
@@ -672,7 +675,8 @@ impl Leading {
 
 /// The methods that handle reconfiguration.
 impl Leading {
-    /// Before a `reconfig` request, gives the pipeline the configuration and the synchronized followers.
+    /// Tells the pipeline what it needs to validate a `reconfig` request: the newest configuration, and which followers
+    /// are synchronized. Does nothing for other requests.
     fn prepare_reconfiguration(&self, cx: &mut Context<'_>, op: OpCode) {
         if op == OpCode::RECONFIG {
             cx.core.pipeline_mut().set_quorum(QuorumView {
@@ -788,7 +792,7 @@ impl Primary for Leading {
         self.proposals.push(zxid, record);
     }
 
-    /// Holds the `sync` until a quorum confirms that this server still leads.
+    /// Delays the response to a client's `sync` until a quorum confirms that this server is still the leader.
     fn on_sync(&mut self, core: &mut Core) {
         self.zab.sync_request(None, core.pipeline().zxid());
         core.open_mut().await_sync();

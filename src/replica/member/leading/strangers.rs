@@ -106,7 +106,8 @@ pub(super) fn is_limited(zab: &Leader, cx: &Context<'_>, link: LinkId) -> bool {
     zab.stranger(link).is_some() && cx.strangers() != Strangers::Accepted
 }
 
-/// Removes untrusted identities from the request of a stranger (a server that is in no configuration).
+/// Checks a request that a stranger has forwarded, and removes the client identities that the leader cannot trust. A
+/// stranger is a server that is in no configuration.
 ///
 /// Returns false if the request must be dropped without a response. This happens when the stranger sends a forbidden
 /// request in the name of another server's client. An error response would reach that client, although it never sent

@@ -5,8 +5,8 @@ use super::*;
 const OTHER: ConnectionId = ConnectionId { slot: 1, ..CONNECTION };
 
 impl World {
-    /// Creates an ensemble that deletes two ephemerals per transaction, with at most `epoch_txns_max` transactions per
-    /// epoch.
+    /// Creates an ensemble that closes sessions in steps: each transaction deletes at most two of the session's
+    /// ephemerals. An epoch can hold at most `epoch_txns_max` transactions.
     fn with_steps(epoch_txns_max: u32) -> Self {
         Self::with("participant", pipeline::Options { ending_step: 2, epoch_txns_max, ..pipeline::Options::default() })
     }

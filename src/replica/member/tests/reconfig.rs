@@ -152,7 +152,7 @@ fn a_removed_leader_hands_over_to_its_designated_successor_and_follows_it() {
 #[test]
 fn a_removed_and_isolated_leader_stops_serving_clients() {
     let mut world = led();
-    // Every leader that server 3 connects to closes the connection.
+    // Whenever server 3 connects to a leader, that leader closes the connection at once.
     world.refused.insert(3, 0);
     let (err, _) = world.reconfig(3, 1, None, Some("3"));
     assert_eq!(err, 0);

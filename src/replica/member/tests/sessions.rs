@@ -83,7 +83,7 @@ fn closing_a_session_through_its_old_server_closes_its_current_connection() {
         for (first, second) in PAIRS {
             let session = world.open_session(first);
             world.come(second, session);
-            // Apache accepts `closeSession` on a session's previous connection.
+            // Like Apache, the server accepts `closeSession` on the old connection of a session that has moved.
             let close = Write::alone(CONNECTION, session, 1, OpCode::CLOSE_SESSION, &[]);
             world.ask(first, ShardItem::Write(close), Vec::new());
             assert!(world.is_closed(second, SECOND), "{role}: closed by {first}, alive on {second}");

@@ -41,7 +41,7 @@ impl World {
         self.servers[&3].published_version().znode(path).is_some()
     }
 
-    /// Sends the leader a forged packet from server 4.
+    /// Sends `packet` to the leader, as if server 4 had sent it.
     fn forge(&mut self, packet: &QuorumPacket) {
         let mut bytes = Vec::new();
         packet.encode(&mut bytes);

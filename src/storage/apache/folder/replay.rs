@@ -97,7 +97,8 @@ impl Replay {
     ) -> Result<(), ReadError> {
         let from = self.last();
         for (index, (first, name)) in files.iter().enumerate() {
-            // Skip this file: the next one already begins at or before the first transaction needed.
+            // Skip this file if it holds only transactions that are already applied. The first zxid of the next file
+            // shows where this file ends.
             if files.get(index + 1).is_some_and(|(next, _)| next.0 <= from.0 + 1) {
                 continue;
             }
@@ -167,7 +168,7 @@ impl Replay {
     fn damaged(&mut self, damage: StorageError) -> Result<(), ReadError> {
         let last = self.last();
         match self.damage {
-            // Replay already stops before the corrupted record, so the corruption does not matter.
+            // The replay would not apply the corrupted record anyway, so the corruption does not matter.
             _ if self.is_cut => {}
             Damage::CutAt(cut) if last >= cut => {}
             Damage::Refuse | Damage::CutAt(_) => return Err(ReadError::DamagedLog { damage, last }),

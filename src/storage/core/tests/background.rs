@@ -150,7 +150,8 @@ fn a_busy_log_interleaves_snapshot_slices_with_frames() {
     assert!(worst <= 2, "{worst} slices between two frames");
 }
 
-/// A snapshot pauses between slices, because its data in the device's cache slows down log syncs.
+/// A snapshot pauses between slices to keep log syncs fast. Snapshot data in the device's cache slows down each log
+/// sync, because the device must flush that data too.
 ///
 /// The snapshot does not pause if no client is writing, or if the log grows too fast. It also does not pause on a full
 /// disk, because writes then wait for the purge that follows the snapshot.

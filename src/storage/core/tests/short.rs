@@ -59,7 +59,7 @@ fn a_small_disk_gets_short_segments_and_purged_space_is_reused() {
     assert!(fill(&mut rig) > 20);
     assert!(segments(&rig).len() > 4, "{:?}", segments(&rig));
     rig.check(rig.next - 1);
-    // A restart recovers the short segments, even if short segments are disabled.
+    // After a restart, recovery reads the existing short segments, even if the `short_segments` option is now off.
     for options in [short(), Options { short_segments: None, ..short() }] {
         Rig::over(rig.disk.restart(), options).check(rig.next - 1);
     }

@@ -194,7 +194,7 @@ fn a_gap_between_the_snapshots_and_the_log_is_an_error() {
     let files = &states[&240].0;
     let segments: Vec<u64> = files.keys().filter_map(|name| segment_sequence(name)).collect();
     assert!(segments.len() > 5, "{segments:?}");
-    // The oldest segments are missing, so the log starts after the newest snapshot.
+    // The oldest segments are missing, which leaves a gap between the newest snapshot and the start of the log.
     let disk = mixed(files, &states[&50].0);
     segments[..5].iter().for_each(|sequence| disk.lose(&segment_name(*sequence)));
     let error = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).err().expect("data loss").to_string();

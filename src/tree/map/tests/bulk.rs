@@ -27,7 +27,8 @@ fn shuffle<T>(random: &mut Random, items: &mut [T]) {
     }
 }
 
-/// Bulk-builds a map of the model from `pieces` separate pieces, as parallel loader threads would.
+/// Builds a map with the contents of `model` in bulk. The entries are first collected in `pieces` separate groups, as
+/// parallel loader threads would collect them.
 fn build<const HASH: u8>(
     heap: &mut Heap,
     count: &Arc<AtomicU64>,
@@ -90,7 +91,8 @@ fn bulk_test<const HASH: u8>(seed: u64, keys: u64) {
         world.model = model.clone();
         world.check();
 
-        // Single inserts must build the same trie, except for the order within buckets.
+        // Inserting the entries one by one must build the same trie as the bulk build. Only the order within a bucket
+        // may differ.
         let mut other = World::<HASH>::new(seed);
         for path in &order {
             let (value, names) = &model[path];
@@ -121,7 +123,7 @@ fn bulk_test<const HASH: u8>(seed: u64, keys: u64) {
             again.end();
         }
 
-        // The result works like any other map.
+        // A map that was built in bulk can be edited and versioned like any other map.
         for _ in 0..if cfg!(miri) { 5 } else { 20 } {
             for _ in 0..random.below(60) {
                 world.edit(2 * keys + 1);

@@ -1,4 +1,5 @@
-//! Tests sending the history to a learner at the pace of its connection, while clients write.
+//! Tests how a learner catches up while clients keep writing. The leader must send the history only as fast as the
+//! learner's connection accepts it.
 
 use super::*;
 use crate::zab::INSTALLING;

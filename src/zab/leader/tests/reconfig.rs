@@ -338,7 +338,8 @@ fn a_removed_leader_steps_down_even_if_learners_stay_connected() {
 fn strimzi8675_a_leader_keeps_leading_if_it_stays_a_voter_at_the_same_quorum_address() {
     for (text, designated) in [
         ("server.1=a:1:2\nserver.2=b:1:2", 1),
-        // Learners connect to the quorum address, so the election and client addresses do not matter.
+        // The leader keeps leading if only its election and client addresses change, because learners connect to its
+        // quorum address.
         ("server.1=a:1:9;2181\nserver.2=b:1:2", 1),
         ("server.1=a:7:2\nserver.2=b:1:2", 2),
         ("server.1=a:1:2:observer\nserver.2=b:1:2\nserver.3=c:1:2", 2),
