@@ -370,9 +370,7 @@ fn check(image: &SimDisk, promise: &Promise, what: &str) -> History {
         if files.keys().any(|name| name.starts_with("snapshot.")) { 0 } else { expected.len().min(HISTORY_MAX) };
     assert!(bytes.len() >= least && bytes.len() <= HISTORY_MAX, "{what}: {} of the last records", bytes.len());
     let Epochs { accepted, current, .. } = recovered.epochs;
-    // A member without data starts as an empty member, and keeps only its accepted epoch.
-    let is_current = if found.0 == Zxid::ZERO { current == Epoch(0) } else { promise.current.contains(&current) };
-    let is_promised = promise.accepted.contains(&accepted) && is_current;
+    let is_promised = promise.accepted.contains(&accepted) && promise.current.contains(&current);
     assert!(is_promised, "{what}: {:?}", recovered.epochs);
     held
 }

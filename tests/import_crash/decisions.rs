@@ -140,6 +140,24 @@ fn a_member_in_doubt_stays_in_doubt_after_another_import() {
 }
 
 #[test]
+fn a_member_that_has_lost_its_log_stays_in_doubt_after_an_import() {
+    let (site, apache) = (Site::member("log"), Apache::through(6).with_epochs(2, 2));
+    site.put(&apache).ok("run");
+    // Only the epoch files remain, as if the member had lost its log before its first snapshot.
+    for folder in ["data/version-2", "log/version-2", "log/zoo-1"] {
+        fs::remove_dir_all(site.path(folder)).expect("removed");
+    }
+    fs::remove_file(site.path("data/zoo-1.used")).expect("removed");
+    for entry in fs::read_dir(site.path("data/zoo-1")).expect("listed").flatten() {
+        if !entry.file_name().to_string_lossy().starts_with("epochs.") {
+            fs::remove_file(entry.path()).expect("removed");
+        }
+    }
+    assert_eq!(site.start().epochs, (2, 0, true));
+    assert_eq!(site.put(&apache).start(), apache.state.with_epochs(2, 2, true));
+}
+
+#[test]
 fn a_truncation_by_a_newer_leader_is_taken_over() {
     let (site, truncated) = (Site::member("data"), Apache::through(5).with_epochs(3, 3));
     assert_eq!(site.put(&Apache::through(8).with_epochs(2, 2)).ok("run").put(&truncated).start(), truncated.state);

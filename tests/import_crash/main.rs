@@ -8,10 +8,11 @@ mod trace;
 use std::io::{self, Write};
 
 use site::{Apache, Site, State, small_segments};
-use zoo_server::ids::Zxid;
+use zoo_server::ids::{Epoch, Zxid};
 use zoo_server::storage::apache::folder;
 use zoo_server::storage::apache::import::{Import, epochs_of, install};
-use zoo_server::storage::apache::origin::{self, Standing};
+use zoo_server::storage::apache::origin::{self, Decision, OwnEnd, Standing};
+use zoo_server::storage::epochs::Epochs;
 use zoo_server::storage::sim_disk::SimDisk;
 use zoo_server::storage::{StorageError, recovery};
 
@@ -98,8 +99,16 @@ fn torn_writes_leave_all_data_or_none() {
         assert!(is_done || disk.is_cut(), "seed {seed}");
         let mut disk = disk.crash_image(seed);
         let origin = origin::read(&mut disk).expect("readable");
-        if origin.is_none() && State::of(&mut disk).zxid == Zxid::ZERO {
+        let State { zxid, epochs: (accepted, current, in_doubt), .. } = State::of(&mut disk);
+        if origin.is_none() && zxid == Zxid::ZERO {
+            // The operator might now remove `version-2`. The member must then vote as an empty one.
+            assert_eq!(current, 0, "seed {seed}");
             import(&mut disk, [3, 4]).expect("the next start repeats the import");
+        } else if origin.is_none() {
+            let epochs = Epochs { accepted: Epoch(accepted), current: Epoch(current), in_doubt, ..Epochs::default() };
+            let own = OwnEnd { zxid, epochs, time_ms: None };
+            assert_eq!(origin::decide(&apache, None, Some(&own), true), Decision::Own, "seed {seed}");
+            origin::keep_own(&mut disk, apache, &own, true, false).expect("the next start finishes the import");
         }
         assert_eq!(State::of(&mut disk), state, "seed {seed}");
         if is_done {

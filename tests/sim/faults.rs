@@ -265,8 +265,10 @@ impl World {
     pub fn has_history(&self, server: usize) -> bool {
         let own = &self.servers[server];
         // A server with a corrupted file does not count: its next start may detect the damage and lead to a wipe.
-        // A server without any transaction does not count either: it restarts as an empty member.
-        own.has_served && !own.is_in_doubt && !own.is_rotten && self.ledger.truths[server].durable > Zxid::ZERO
+        let truth = &self.ledger.truths[server];
+        // While a server replaces an empty log with a snapshot, it has no log file. A crash then looks like a lost log.
+        let may_lack_log = truth.durable == Zxid::ZERO && truth.installing.is_some();
+        own.has_served && !own.is_in_doubt && !own.is_rotten && !may_lack_log
     }
 
     /// Replaces a server's disk with an empty one.

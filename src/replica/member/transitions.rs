@@ -66,11 +66,8 @@ fn zab_options(cx: &Context<'_>, outcome: &Outcome, want_snapshot: bool) -> zab:
     options.reconfig_enabled = cx.is_reconfig_enabled();
     options.strangers = cx.strangers();
     options.force_snapshot_sync = cx.options.force_snapshot_sync;
-    let epochs = cx.disk.epochs();
-    options.history = epochs.history;
-    // A restored server has currentEpoch 0 until it first has a leader. But currentEpoch can also be 0 because the
-    // server lost log records later. Such a loss sets `in_doubt` and a restore does not, so check that flag too.
-    options.is_newly_restored = epochs.history.is_restored() && epochs.current == Epoch(0) && !epochs.in_doubt;
+    options.history = cx.disk.epochs().history;
+    options.is_newly_restored = options.history.is_restored() && cx.disk.epochs().current == Epoch(0);
     options.want_snapshot = want_snapshot;
     options.key = cx.core.pipeline().key_use();
     options.record_bytes_max = cx.core.pipeline().record_len_max();

@@ -6,7 +6,7 @@
 
 use super::folder::Found;
 use super::origin::{self, Origin, Standing};
-use crate::ids::Zxid;
+use crate::ids::{Epoch, Zxid};
 use crate::storage::UnrepairedLog;
 use crate::storage::core::{Command, LogCore, Options, Report};
 use crate::storage::disk::Disk;
@@ -51,15 +51,21 @@ pub fn install(
 ) -> Result<(), StorageError> {
     let Import { found, epochs, apache } = import;
     if let Some(epochs) = epochs {
-        // Never lower the accepted epoch: even a member without data may already have accepted a leader's epoch.
-        let accepted = Some(epochs.accepted.max(epochs::read(disk, Zxid::ZERO)?.epochs.accepted));
-        epochs::save(disk, EpochChange { accepted, history: None, ..epochs.into() })?;
+        // Even a member without data may have accepted a leader's epoch, or be in doubt. Keep both facts.
+        let saved = epochs::read(disk, Zxid::ZERO)?.epochs;
+        let (accepted, in_doubt) = (epochs.accepted.max(saved.accepted), epochs.in_doubt || saved.in_doubt);
+        // The current epoch is saved after the data. If the import fails, the member must not vote as if it had the data.
+        let current = Some(Epoch(0));
+        epochs::save(disk, EpochChange { accepted: Some(accepted), current, in_doubt: Some(in_doubt), history: None })?;
     }
     let Found { mut tree, sessions, .. } = found;
     let own = tree.view().zxid();
     let source = ImageSource::new(tree.create_version(), sessions.into_iter().collect());
     drop(tree);
     install_state(disk, source, log, options, log_ids, progress)??;
+    if let Some(Epochs { current, .. }) = epochs {
+        epochs::save(disk, EpochChange { current: Some(current), ..EpochChange::default() })?;
+    }
     origin::save(disk, &Origin { apache, own })
 }
 

@@ -249,10 +249,13 @@ pub fn keep_own(
     in_doubt: bool,
 ) -> Result<(), StorageError> {
     let accepted = own.epochs.accepted.max(apache.accepted.unwrap_or_default());
-    if is_member && (in_doubt || accepted > own.epochs.accepted) {
-        let in_doubt = Some(in_doubt || own.epochs.in_doubt);
-        let current = Some(own.epochs.current);
-        epochs::save(disk, EpochChange { accepted: Some(accepted), current, in_doubt, history: None })?;
+    let in_doubt = in_doubt || own.epochs.in_doubt;
+    // An import saves the data, then the current epoch, then the `origin` file. Finish it if a crash interrupted it.
+    let is_unfinished = own.is_end_of(&apache) && !in_doubt && read(disk)?.is_none();
+    let current = own.epochs.current.max(apache.current.filter(|_| is_unfinished).unwrap_or_default());
+    let epochs = Epochs { accepted: accepted.max(current), current, in_doubt, ..own.epochs };
+    if is_member && (in_doubt || epochs != own.epochs) {
+        epochs::save(disk, EpochChange { history: None, ..epochs.into() })?;
     }
     save(disk, &Origin { apache, own: if own.is_end_of(&apache) { own.zxid } else { OTHER_STATE } })
 }

@@ -42,6 +42,7 @@ use super::disk::Disk;
 use super::epochs::{self, Epochs};
 use super::error::StorageError;
 use super::log::{LogIndex, Position};
+use super::placement::is_log_file;
 use super::snapshot::SnapshotReader;
 use super::snapshot::format::{installed_name, installed_zxid, snapshot_name, snapshot_zxid};
 use super::unrepaired::{EpochRepair, SnapshotRepairs, UnrepairedLog};
@@ -139,19 +140,12 @@ fn member_epochs(
     has_lost_records: bool,
 ) -> Result<(Epochs, Option<EpochRepair>), StorageError> {
     let found = epochs::read(disk, last)?;
-    if has_lost_records {
+    // Before the first snapshot, only the epochs can reveal a lost log. A server creates its first log file at startup,
+    // and it saves a current epoch only later, when it joins a leader.
+    let has_lost_log = found.epochs.current > Epoch(0) && !disk.list()?.iter().any(|entry| is_log_file(&entry.name));
+    if has_lost_records || has_lost_log {
         let epochs = found.epochs.after_loss(last);
         return Ok((epochs, Some(EpochRepair::RecordLoss(epochs))));
-    }
-    // If a member has a current epoch but no data, reset that epoch to 0. The member then starts like a new, empty
-    // server.
-    //
-    // The member cannot tell by itself whether it has lost data. It may have lost its log before its first snapshot, or
-    // an import may have been interrupted. But it is also possible that the ensemble has had no writes yet. Only the
-    // other members know.
-    if last == Zxid::ZERO && found.epochs.current > Epoch(0) {
-        let epochs = Epochs { current: Epoch(0), ..found.epochs };
-        return Ok((epochs, Some(EpochRepair::Rewrite(epochs))));
     }
     Ok((found.epochs, found.is_unsaved.then_some(EpochRepair::Rewrite(found.epochs))))
 }

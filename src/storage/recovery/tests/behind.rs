@@ -121,9 +121,9 @@ fn after_joining(mut disk: SimDisk) -> SimDisk {
 #[test]
 fn a_member_that_has_lost_records_is_in_doubt_and_falls_back_to_the_epoch_of_its_data() {
     let states = history();
-    // Test with an older copy of the log, and with no log.
-    for log in [&states[&120].0, &Files::new()] {
-        stays_in_doubt(&after_joining(mixed(log, &states[&200].0)));
+    // Three cases: the log is replaced by an older copy, the log is lost, or the log is lost before the first snapshot.
+    for (log, snapshots) in [(&states[&120].0, 200), (&Files::new(), 200), (&Files::new(), 49)] {
+        stays_in_doubt(&after_joining(mixed(log, &states[&snapshots].0)));
     }
 }
 
@@ -154,16 +154,14 @@ fn a_member_with_its_whole_log_keeps_its_epochs() {
     }
 }
 
-/// A member can be left with nothing but its epoch files. This happens if it loses its log before it has taken a
-/// snapshot, or if an import fails.
+/// If the ensemble has had no writes yet, a member's log has a segment file but no record.
 #[test]
-fn a_member_with_epochs_but_no_data_starts_as_an_empty_member() {
-    let mut disk = after_joining(SimDisk::new(1));
-    let expected = Epochs { current: Epoch(0), ..JOINED };
-    let found = recover(&mut disk, &member(), &mut |_| {}).expect("recovery succeeds");
-    assert_eq!(found.epochs, expected);
-    LogCore::open(&mut disk, how(), &found.log, 9).expect("no fault");
-    assert_eq!(epochs::read(&mut disk, Zxid::ZERO).expect("saved").epochs, expected);
+fn a_member_with_an_empty_log_keeps_its_epochs() {
+    let mut disk = SimDisk::new(1);
+    let empty = recover(&mut disk, &member(), &mut |_| {}).expect("empty");
+    let mut core = LogCore::open(&mut disk, how(), &empty.log, 9).expect("no fault");
+    settle(&mut core, &mut disk);
+    assert_eq!(recover(&mut after_joining(disk), &member(), &mut |_| {}).expect("recovery succeeds").epochs, JOINED);
 }
 
 #[test]
