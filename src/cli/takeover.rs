@@ -86,8 +86,8 @@ fn note_use(config: &Config) {
         tracing::warn!(
             target: "import",
             file = %file.display(), %error,
-            "cannot create a marker file in dataDir; without it, this server may import outdated data from Apache's \
-             {APACHE_FOLDER} if its own data folder {FOLDER} is ever lost. Fix the error before the next restart"
+            "cannot create the file that marks Apache's data as outdated; if {FOLDER} is ever lost, this server may \
+             import old data from {APACHE_FOLDER}. Fix the error before the next restart"
         );
     }
 }

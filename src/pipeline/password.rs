@@ -1,4 +1,5 @@
-//! Session passwords and the key they are derived from (see `session::password`).
+//! Checks session passwords, and creates the transactions that activate or withdraw the session key. While this key is
+//! active, new sessions get passwords that are derived from it (`session::password`).
 //!
 //! A standalone server and a leader activate the key at different times. A standalone server waits until it creates its
 //! first session, and puts the key into that createSession transaction.

@@ -1,4 +1,5 @@
-//! Runs a restore on the server's real folders. The logic is in `storage::apache::restore`.
+//! Replaces the server's data with a snapshot that an operator uploads with the admin command `restore`. This file
+//! handles the upload and the data folders. `storage::apache::restore` decodes and installs the snapshot.
 //!
 //! 1. [`stage`] saves the upload to a file and verifies it while the server runs. It then renames the file, which
 //!    commits the restore.

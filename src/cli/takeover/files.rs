@@ -101,8 +101,8 @@ fn create_folder(folder: &Path) -> io::Result<()> {
             Err(error) => tracing::warn!(
                 target: "import",
                 link = %place.display(), %error,
-                "cannot create the export folder next to the target of the {APACHE_FOLDER} symlink; after the export, \
-                 {APACHE_FOLDER} will be a regular folder, possibly on a different disk"
+                "cannot export to the disk that the {APACHE_FOLDER} symlink points to; the export replaces the symlink \
+                 with a regular folder"
             ),
         }
     }

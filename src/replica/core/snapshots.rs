@@ -1,6 +1,5 @@
-//! Tracks a snapshot from the time it is due until it is written. A snapshot saves the tree as it is after one batch.
-//! That batch is the next one sent to the log after the snapshot becomes due. This module says that the batch *claims*
-//! the snapshot.
+//! Tracks a snapshot from the time it is due until it is written. Once a snapshot is due, the next batch that goes to
+//! the log *claims* it. The snapshot saves the tree as it is after that batch.
 //!
 //! The snapshot is written once that batch is committed and durable in the local log. Only one snapshot runs at a time.
 

@@ -1,4 +1,4 @@
-//! Reconfiguration code shared by leaders and learners, and the upkeep of `/zookeeper/config`.
+//! Reconfiguration steps that leaders and learners share. They also keep `/zookeeper/config` up to date.
 
 use std::sync::Arc;
 
@@ -104,9 +104,9 @@ fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>
         tracing::warn!(
             target: "ensemble",
             znode_members = %members, add_to_zoo_cfg = format!("version={version:x}"),
-            "/zookeeper/config has a newer member list than the configuration files, so this server now needs a quorum \
-             of both lists to elect a leader; to use only the list in zoo.cfg, add the line shown here to zoo.cfg and \
-             restart"
+            "the member list in /zookeeper/config is newer than the configured list, so electing a leader now needs a \
+             quorum in each list. To use only the configured list, add the line from the field `add_to_zoo_cfg` to \
+             zoo.cfg and restart"
         );
     }
     Some(Arc::new(recovered))

@@ -32,7 +32,7 @@ use super::{Shard, State};
 /// A round is full once its responses reach this many bytes.
 const ROUND_BYTES: usize = 1 << 20;
 
-/// If a slow read runs this long past the end of its connection's time slice, the current round counts as full.
+/// How long a read may overrun its connection's time slice. After a longer overrun, the shard ends the current round.
 pub(super) const OVERRUN_MAX: Duration = Duration::from_micros(200);
 
 /// A response counts as large if it has at least this many bytes of znode data.

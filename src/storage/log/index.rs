@@ -172,9 +172,8 @@ fn header_belongs(
         return foreign(field::SEGMENT_LEN, "its header has an invalid length or back link".to_owned());
     }
     let info = SegmentInfo { header: *header, len };
-    // A segment must have the length that its header states. Only the newest segment passes this check even if it is
-    // shorter. `Replay::finish` checks its length later, and accepts a short segment only if the log ends before the
-    // snapshot's zxid.
+    // A segment must have the length that its header states. The exception is the newest segment, which may be shorter
+    // here. `Replay::finish` later rejects a short segment, unless a snapshot covers the missing records.
     if len != header.segment_len && !(above.is_none() && info.is_short()) {
         return Err(info.wrong_length());
     }

@@ -396,7 +396,8 @@ impl Heap {
                 self.stats.retired_bytes += node.size();
                 newest.bag.push(node);
             }
-            // SAFETY: the node is newer than every live version and is no longer in the current one.
+            // SAFETY: the node was created after every pinned version, so no reader can see it. The caller has already
+            // removed it from the current version.
             _ => unsafe { self.free(node) },
         }
     }

@@ -1093,9 +1093,9 @@ fn the_session_key_is_used_once_every_member_has_connected_and_supports_it() {
     assert_eq!(leader.plan_key(later, KeyUse::Unable, true), Some(KeyPlan::Withdraw), "the leader has keys off");
 }
 
-/// An untrusted non-member must not be able to make the leader withdraw (stop using) the session password key. Normally
-/// the leader withdraws the key when a joining server does not support it. But withdrawing the key closes the client
-/// connections. Without this rule, any peer that reaches the quorum port could disconnect all clients with one packet.
+/// When a joining server does not support the session password key, the leader withdraws the key. That closes the
+/// client connections. So an untrusted non-member must not trigger the withdrawal. Otherwise any peer that reaches the
+/// quorum port could disconnect all clients with one packet.
 #[test]
 fn only_trusted_non_members_make_the_leader_withdraw_the_session_key() {
     for (strangers, plan) in [(Strangers::Joining, None), (Strangers::Accepted, Some(KeyPlan::Withdraw))] {

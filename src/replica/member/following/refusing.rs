@@ -64,8 +64,8 @@ pub(super) fn must_not_lose(zab: &Learner, cx: &Context<'_>, loss: &Loss) -> boo
     // znode that was created before the leader's history began cannot belong to that history.
     let may_be_leaders =
         cx.disk.epochs().history == HistoryId::UNKNOWN && zab.leaders_history().began_by(loss.oldest.0.cast_unsigned());
-    // The leader's history id may differ from this server's, but that alone is no reason to refuse the leader. After an
-    // Apache server has led the ensemble, two members can have different ids and still share most znodes.
+    // A different history id alone is no reason to refuse the leader. Apache servers do not pass on history ids. So
+    // after an Apache leader, two members can have different history ids although they share most znodes.
     was_standalone
         || loss.survivors == 0
             && !may_be_leaders

@@ -46,9 +46,9 @@ pub(super) fn finish(zab: &mut Leader, core: &mut Core, plan: KeyPlan, zxid: Zxi
         KeyPlan::Withdraw => {
             tracing::info!(
                 target: "ensemble",
-                "a member runs Apache ZooKeeper, runs an older zoo-server or sets zoo.sessionPasswords=apache, so the \
-                 ensemble is switching to Apache's predictable session passwords; clients will reconnect once and keep \
-                 their sessions"
+                "switching to Apache's predictable session passwords; clients reconnect once and keep their sessions. \
+                 The cause is a member that runs Apache ZooKeeper or an older zoo-server, or that sets \
+                 zoo.sessionPasswords=apache"
             );
             clients::close_users_of_key(core);
         }

@@ -5,10 +5,9 @@
 //! firewall. The following rules limit the damage if the port has no firewall.
 //!
 //! - Without `reconfigEnabled`, only members may follow.
-//! - With `reconfigEnabled`, strangers may follow, because a server must follow before `reconfig` adds it. The leader
-//!   ignores the client identities that a stranger forwards, because it cannot verify them. The stranger could have
-//!   forged them from the digests in the ACLs that it has received. A stranger's client that has authenticated
-//!   therefore gets "session moved", and connects to another server.
+//! - With `reconfigEnabled`, strangers may follow, because a server must follow before `reconfig` adds it. But a
+//!   stranger receives all ACLs, and could forge client identities from them. So the leader rejects a forwarded request
+//!   from an authenticated client with "session moved". The client then connects to another server.
 //! - A stranger can use only sessions that have no other owner, and close only sessions that it created. Otherwise it
 //!   could take over the sessions, and thus the locks, of all other clients.
 //! - With `zoo.quorum.acceptUnknown`, a stranger is trusted like a member, except that its clients are never super

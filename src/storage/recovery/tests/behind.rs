@@ -68,8 +68,8 @@ fn go_on(disk: &mut SimDisk, expected: &[String]) {
 #[test]
 fn a_log_that_ends_before_the_newest_snapshot_continues_after_the_snapshot() {
     let states = history();
-    // `moment` is the number of writes in the log. The values make the log end within the first segment, at the end of
-    // a segment, or between two snapshots.
+    // `moment` is the number of writes in the log. The cases cover a log that ends inside the first segment, at a
+    // segment boundary, or between two snapshots.
     for moment in [1, 2, 49, 50, 51, 99, 120, 149, 199] {
         for newest in [50, 200].into_iter().filter(|newest| *newest > moment) {
             let mut disk = mixed(&states[&moment].0, &states[&newest].0);
