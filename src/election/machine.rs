@@ -377,7 +377,7 @@ impl Election {
             self.interval_ms = interval_ms;
             self.tell_all(now);
         }
-        self.may_vote(now);
+        self.vote_if_ready(now);
     }
 
     /// The next thing to do.

@@ -43,13 +43,7 @@ pub struct Hearers(BTreeMap<Watcher, Verdicts>);
 impl Hearers {
     /// Whether `watcher` may be notified of `change`. Results are cached per watcher, so every call for the same
     /// watcher must pass the same `identities`.
-    pub fn may_hear(
-        &mut self,
-        watcher: Watcher,
-        change: &Change,
-        identities: &[Id<'_>],
-        options: &auth::Options,
-    ) -> bool {
+    pub fn check(&mut self, watcher: Watcher, change: &Change, identities: &[Id<'_>], options: &auth::Options) -> bool {
         if identities.len() <= FEW_IDENTITIES {
             return may_hear(change, identities, options);
         }

@@ -74,7 +74,8 @@ impl<D: Disk> FaultyDisk<D> {
         Self { disk, fault, seen: 0, failed: Vec::new(), names: Vec::new() }
     }
 
-    fn is_hit(&mut self, operation: &Operation) -> bool {
+    /// Counts `operation`, and returns whether it must fail. A `Hang` fault sleeps here instead of failing.
+    fn count_and_check(&mut self, operation: &Operation) -> bool {
         let counts = match (self.fault.kind, operation) {
             (FaultKind::Write | FaultKind::Full | FaultKind::Panic, Operation::Write { .. }) => true,
             (FaultKind::Sync | FaultKind::Hang, Operation::Write { durable, .. }) => *durable,
@@ -168,7 +169,7 @@ impl<D: Disk> Disk for FaultyDisk<D> {
     }
 
     fn submit(&mut self, file: FileId, operation: Operation, token: u64) -> Result<(), DiskError> {
-        if !self.is_hit(&operation) {
+        if !self.count_and_check(&operation) {
             return self.disk.submit(file, operation, token);
         }
         let failed = match operation {

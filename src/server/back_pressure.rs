@@ -46,10 +46,10 @@ impl BackPressure {
     }
 
     /// Whether a paused client has sent new data that the shard has not read yet. Such data counts as a heartbeat. The
-    /// callback `has_unread_news` looks for that data in the socket. This costs a system call, so the callback runs
+    /// callback `poll_new_data` looks for that data in the socket. This costs a system call, so the callback runs
     /// only while the client's requests are paused.
     #[inline]
-    pub fn has_unread_heartbeat(self, has_unread_news: impl FnOnce() -> bool) -> bool {
-        self.pauses_requests() && has_unread_news()
+    pub fn poll_unread_heartbeat(self, poll_new_data: impl FnOnce() -> bool) -> bool {
+        self.pauses_requests() && poll_new_data()
     }
 }

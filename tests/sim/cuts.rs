@@ -63,7 +63,7 @@ impl World {
 
     /// Called when a server's configurations change. Sometimes schedules a crash of that server a few steps later. Some
     /// or all of the other servers may crash too.
-    pub fn may_cut_reconfiguration(&mut self, server: usize) {
+    pub fn maybe_crash_in_reconfiguration(&mut self, server: usize) {
         let is_spared = self.plan.grows_from_one && self.servers[server].standing() != Some(Standing::Leading);
         if !self.plan.cuts_reconfigurations || !self.is_faulty || is_spared || !self.cuts.one_in(3) {
             return;
@@ -82,7 +82,7 @@ impl World {
     /// Called when a server has saved its committed and proposed configurations. If the proposed configuration promotes
     /// an observer, this function may make every machine lose power within its next few steps. The machines stay down
     /// until the simulator heals a quorum.
-    pub fn may_stop_at_promotion(&mut self, server: usize) {
+    pub fn maybe_stop_at_promotion(&mut self, server: usize) {
         if !self.plan.stops_at_promotion || !self.is_faulty {
             return;
         }

@@ -45,7 +45,7 @@ impl World {
             proposed.clone_from(&last_seen);
             self.save_files(server, &held, proposed.as_deref());
             self.servers[server].configurations = Some((held.clone(), proposed.clone()));
-            if self.is_last_step(server) {
+            if self.step_towards_crash(server) {
                 return false;
             }
         }
@@ -54,14 +54,14 @@ impl World {
             self.save_files(server, &held, proposed.as_deref());
             proposed = proposed.filter(|proposed| proposed.version > held.version);
             self.servers[server].configurations = Some((held.clone(), proposed));
-            if self.is_last_step(server) {
+            if self.step_towards_crash(server) {
                 return false;
             }
         }
         self.save_files(server, &held, last_seen.as_deref());
         self.servers[server].configurations = Some((held, last_seen));
         self.tell_replica(server, Event::Configured);
-        self.may_stop_at_promotion(server);
+        self.maybe_stop_at_promotion(server);
         true
     }
 

@@ -280,7 +280,7 @@ impl World {
         }
         let connection = self.connection();
         let (pressure, unread) = (connection.back_pressure(), scaled_len(&connection.unread));
-        if pressure.has_unread_heartbeat(|| std::mem::replace(&mut connection.unread_before, unread) != unread) {
+        if pressure.poll_unread_heartbeat(|| std::mem::replace(&mut connection.unread_before, unread) != unread) {
             self.probe_shard()?.heard(STREAM, now);
         }
         Ok(())

@@ -518,7 +518,7 @@ impl World {
     }
 
     /// Counts one step of a process. Returns true if the process crashed at this step.
-    pub fn is_last_step(&mut self, server: usize) -> bool {
+    pub fn step_towards_crash(&mut self, server: usize) -> bool {
         let own = &mut self.servers[server];
         if own.process.is_none() {
             return true;
@@ -630,7 +630,7 @@ impl World {
         let Some(process) = self.process(server) else { return };
         process.is_replica_due = false;
         for event in std::mem::take(&mut process.inbox) {
-            if self.is_last_step(server) {
+            if self.step_towards_crash(server) {
                 return;
             }
             let Some(process) = self.process(server) else { return };
@@ -665,7 +665,7 @@ impl World {
             }
         }
         for action in actions {
-            if self.is_last_step(server) {
+            if self.step_towards_crash(server) {
                 return;
             }
             self.perform(server, action);
@@ -707,7 +707,7 @@ impl World {
                     Ok(is_new) => self.figures.reconfigured += u64::from(is_new),
                     violation => self.check(violation.map(drop)),
                 }
-                self.may_cut_reconfiguration(server);
+                self.maybe_crash_in_reconfiguration(server);
                 let configurations = (committed, last_seen);
                 if let Some(addresses) = self.process(server).and_then(|process| process.addresses.as_mut()) {
                     addresses.configure(server, &configurations);
@@ -890,7 +890,7 @@ impl World {
             if steps > STEPS_AT_ONCE_MAX {
                 return self.check(Err(format!("the log core of server {server} never waits")));
             }
-            if self.is_last_step(server) {
+            if self.step_towards_crash(server) {
                 return;
             }
             let Some(process) = self.process(server) else { return };
@@ -947,7 +947,7 @@ impl World {
         if completions.is_empty() {
             return;
         }
-        if self.is_last_step(server) {
+        if self.step_towards_crash(server) {
             return;
         }
         let now = self.servers[server].clock.instant(self.now);

@@ -390,8 +390,8 @@ impl Shard {
         }
     }
 
-    fn is_idle(&mut self, id: ConnectionId) -> bool {
-        self.connection(id).is_none_or(|connection| connection.queue.is_empty())
+    fn is_idle(&self, id: ConnectionId) -> bool {
+        self.connections.get(&id.slot).is_none_or(|connection| connection.id != id || connection.queue.is_empty())
     }
 
     fn connection(&mut self, id: ConnectionId) -> Option<&mut Connection> {

@@ -332,7 +332,7 @@ impl<'a> Runner<'a> {
     fn make_keys(&mut self) -> Result<bool, Failure> {
         let args = self.args;
         let keys = args.key_count();
-        if args.reuse && self.has_keys(keys)? {
+        if args.reuse && self.probe_keys(keys)? {
             return Ok(false);
         }
         let begin = Instant::now();
@@ -359,7 +359,7 @@ impl<'a> Runner<'a> {
     }
 
     /// Whether the keys exist. Checks only the first and the last, because keys are created roughly in order.
-    fn has_keys(&mut self, keys: u32) -> Result<bool, Failure> {
+    fn probe_keys(&mut self, keys: u32) -> Result<bool, Failure> {
         let args = self.args;
         let (first, last) = (self.layout.key_of(0), self.layout.key_of(keys - 1));
         let Some(data) = self.control.get(&first)? else {

@@ -80,7 +80,7 @@ impl Election {
         self.is_unproven = true;
         self.begin_to_listen(knows_of_data);
         self.begin_round(now);
-        self.may_vote(now);
+        self.vote_if_ready(now);
     }
 
     /// If this server is a voter, starts listening: it collects the other servers' votes before it votes itself.
@@ -133,7 +133,7 @@ impl Election {
             self.send(from);
         }
         if vote.state == ServerState::Looking {
-            self.may_vote(now);
+            self.vote_if_ready(now);
         } else {
             self.count(now, from, notification);
         }
@@ -148,7 +148,7 @@ impl Election {
 
     /// Ends the listening phase and starts to vote, if the other servers' answers so far allow it. The module
     /// documentation lists the conditions.
-    pub(super) fn may_vote(&mut self, now: Instant) {
+    pub(super) fn vote_if_ready(&mut self, now: Instant) {
         let Some(Listening { knows_of_data, has_heard_history, heard, vote_at }) = &self.listening else { return };
         let my_id = self.options.my_id;
         // Ignore votes that name this server as leader, because they are outdated. This server has not voted since it

@@ -212,7 +212,7 @@ pub(super) struct Connection {
     /// The bytes of requests that are still in this connection's buffer after it was closed. They are included in the
     /// shard's total, [`Load::unfreed`].
     unfreed: usize,
-    /// The number of bytes that were in the socket's receive buffer when [`Connection::has_unread_news`] last checked.
+    /// The number of bytes that were in the socket's receive buffer when [`Connection::poll_new_data`] last checked.
     unread: usize,
     /// Output that must be sent before `out`. When a large batch fires many watches, their events are queued here.
     pub(super) deferred: Option<Box<Deferred>>,
@@ -359,13 +359,13 @@ impl Connection {
     /// Some clients do not ping while they wait for a response. So for one session timeout, even a silent client counts
     /// as alive. After that, it counts as alive only if it sends new data. Without this time limit, a dead client would
     /// keep its session and its locks.
-    pub(super) fn is_alive_while_held(&mut self, now: Instant) -> bool {
+    pub(super) fn poll_liveness_while_held(&mut self, now: Instant) -> bool {
         let timeout_ms = u128::from(self.timeout_ms.unsigned_abs());
-        self.held_since.is_some_and(|since| self.has_unread_news() || now.since(since).as_millis() <= timeout_ms)
+        self.held_since.is_some_and(|since| self.poll_new_data() || now.since(since).as_millis() <= timeout_ms)
     }
 
-    /// Whether the socket has received data since the last check.
-    pub(super) fn has_unread_news(&mut self) -> bool {
+    /// Returns whether the socket has received data since the last call.
+    pub(super) fn poll_new_data(&mut self) -> bool {
         let before = std::mem::replace(&mut self.unread, self.stream.unread());
         self.unread != before
     }

@@ -177,7 +177,7 @@ impl State {
         let Some(connection) = connection else {
             return;
         };
-        if !hearers.may_hear(watcher, change, &connection.identities, &options.auth) {
+        if !hearers.check(watcher, change, &connection.identities, &options.auth) {
             return;
         }
         let before = connection.out.len();

@@ -735,10 +735,10 @@ impl State {
         let items = &mut self.outgoing.items;
         for (_, connection) in self.connections.iter_mut() {
             if connection.stage == Stage::Open {
-                if connection.waits_for_disk() || connection.is_alive_while_held(now) {
+                if connection.waits_for_disk() || connection.poll_liveness_while_held(now) {
                     // Count the client as alive: its pings stay unread while the shard waits for the disk or the lease.
                     connection.heard = now;
-                } else if connection.back_pressure().has_unread_heartbeat(|| connection.has_unread_news()) {
+                } else if connection.back_pressure().poll_unread_heartbeat(|| connection.poll_new_data()) {
                     // New data has arrived on the socket, so count the client as alive. The shard is not reading this
                     // data yet, because of back-pressure.
                     connection.heard = now;

@@ -134,7 +134,7 @@ impl TxnLog {
                 let payload = &self.buffer[start + HEAD_LEN..start + HEAD_LEN + len];
                 Ok(Next::Record(LogRecord { offset, payload, sum }))
             }
-            Found::Zeros if !self.has_more(disk)? => {
+            Found::Zeros if !self.skip_zeros(disk)? => {
                 self.has_ended = true;
                 Ok(Next::End { offset })
             }
@@ -237,7 +237,7 @@ impl TxnLog {
 
     /// Returns whether any nonzero byte follows. If so, moves [`Self::at`] to a few bytes before that byte. The margin
     /// is needed because a record begins with zeros: the upper half of its 64-bit checksum field is always zero.
-    fn has_more(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
+    fn skip_zeros(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         const ZEROS_BEFORE: usize = 8;
         loop {
             let rest = &self.buffer[self.at..];

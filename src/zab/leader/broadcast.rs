@@ -132,7 +132,7 @@ impl Leader {
             return;
         }
         self.count_pongs();
-        self.may_be_saved();
+        self.report_saved_if_confirmed();
         self.answer_syncs();
         self.answer_questions();
     }

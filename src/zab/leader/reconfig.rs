@@ -120,7 +120,7 @@ impl Leader {
 
     /// Emits `Saved` once a quorum has saved the new configuration. The leader learns this from a ping that it sends
     /// after activating the configuration. A quorum must answer that ping or a later one.
-    pub(super) fn may_be_saved(&mut self) {
+    pub(super) fn report_saved_if_confirmed(&mut self) {
         let confirmed = self.confirmed_round;
         if self.unsaved.take_if(|unsaved| unsaved.round <= confirmed).is_some() {
             self.act(LeaderAction::Saved);
