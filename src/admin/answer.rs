@@ -11,7 +11,7 @@ use std::fmt::{Display, Write};
 use super::catalog::{self, Metric, Value};
 use super::command::NOT_SERVING;
 use super::figures::Tally;
-use super::four_letter::Word;
+use super::four_letter::FourLetterCommand;
 use super::java;
 use super::status::{ConnectionStatus, EnsembleStatus, Mode, Status};
 use super::version::full_version;
@@ -40,90 +40,96 @@ pub struct Needs {
 }
 
 /// The parts of the status that the server must collect before it can answer the command.
-pub fn needs(word: Word) -> Needs {
+pub fn needs(command: FourLetterCommand) -> Needs {
     let nothing = Needs::default();
-    match word {
-        Word::Conf | Word::Dirs => Needs { dir_bytes: true, ..nothing },
-        Word::Cons | Word::Stat => Needs { connections: true, ..nothing },
-        Word::Dump => Needs { connections: true, sessions: true, ..nothing },
-        Word::Envi => Needs { memory: true, ..nothing },
-        Word::Hash => Needs { digests: true, ..nothing },
-        Word::Mntr => Needs { monitor: true, ..nothing },
-        Word::Wchc | Word::Wchp | Word::Wchs => Needs { watches: true, ..nothing },
-        Word::Crst
-        | Word::Gtmk
-        | Word::Isro
-        | Word::Ruok
-        | Word::Srst
-        | Word::Srvr
-        | Word::Stmk
-        | Word::TelnetClose => nothing,
+    match command {
+        FourLetterCommand::Conf | FourLetterCommand::Dirs => Needs { dir_bytes: true, ..nothing },
+        FourLetterCommand::Cons | FourLetterCommand::Stat => Needs { connections: true, ..nothing },
+        FourLetterCommand::Dump => Needs { connections: true, sessions: true, ..nothing },
+        FourLetterCommand::Envi => Needs { memory: true, ..nothing },
+        FourLetterCommand::Hash => Needs { digests: true, ..nothing },
+        FourLetterCommand::Mntr => Needs { monitor: true, ..nothing },
+        FourLetterCommand::Wchc | FourLetterCommand::Wchp | FourLetterCommand::Wchs => {
+            Needs { watches: true, ..nothing }
+        }
+        FourLetterCommand::Crst
+        | FourLetterCommand::Gtmk
+        | FourLetterCommand::Isro
+        | FourLetterCommand::Ruok
+        | FourLetterCommand::Srst
+        | FourLetterCommand::Srvr
+        | FourLetterCommand::Stmk
+        | FourLetterCommand::TelnetClose => nothing,
     }
 }
 
 /// The response to a command that is not whitelisted. The connection is closed afterwards.
-pub fn answer_not_allowed(word: Word) -> String {
-    format!("{} is not executed because it is not in the whitelist.\n", word.name())
+pub fn answer_not_allowed(command: FourLetterCommand) -> String {
+    format!("{} is not executed because it is not in the whitelist.\n", command.name())
 }
 
 /// Returns the response to a four-letter command while the server is not serving requests. `gtmk` and `stmk` still work
 /// in that state, and read the trace mask from [`Status`].
-pub fn answer_not_serving(word: Word, status: &Status) -> String {
-    match word {
-        Word::Ruok | Word::Envi | Word::Gtmk | Word::Stmk | Word::TelnetClose => answer(word, status),
-        Word::Isro => "null".to_owned(),
-        Word::Hash => NOT_SERVING.to_owned(),
+pub fn answer_not_serving(command: FourLetterCommand, status: &Status) -> String {
+    match command {
+        FourLetterCommand::Ruok
+        | FourLetterCommand::Envi
+        | FourLetterCommand::Gtmk
+        | FourLetterCommand::Stmk
+        | FourLetterCommand::TelnetClose => answer(command, status),
+        FourLetterCommand::Isro => "null".to_owned(),
+        FourLetterCommand::Hash => NOT_SERVING.to_owned(),
         _ => format!("{NOT_SERVING}\n"),
     }
 }
 
 /// Formats the response to a four-letter command. Use this function only while the server is serving requests. The
 /// connection is closed after the response.
-pub fn answer(word: Word, status: &Status) -> String {
+pub fn answer(command: FourLetterCommand, status: &Status) -> String {
     let mut text = String::new();
     let out = &mut text;
-    match word {
-        Word::Conf => conf(out, status),
-        Word::Cons => {
+    match command {
+        FourLetterCommand::Conf => conf(out, status),
+        FourLetterCommand::Cons => {
             for connection in &status.connections {
                 connection_line(out, connection, true);
             }
             out.push('\n');
         }
-        Word::Crst => out.push_str("Connection stats reset.\n"),
-        Word::Dirs => {
+        FourLetterCommand::Crst => out.push_str("Connection stats reset.\n"),
+        FourLetterCommand::Dirs => {
             line(out, "datadir_size: ", status.data_dir_bytes);
             line(out, "logdir_size: ", status.log_dir_bytes);
         }
-        Word::Dump => dump(out, status),
-        Word::Envi => envi(out, status),
-        Word::Gtmk | Word::Stmk => put(out, format_args!("{}", status.trace_mask)),
-        Word::Hash => {
+        FourLetterCommand::Dump => dump(out, status),
+        FourLetterCommand::Envi => envi(out, status),
+        FourLetterCommand::Gtmk | FourLetterCommand::Stmk => put(out, format_args!("{}", status.trace_mask)),
+        FourLetterCommand::Hash => {
             for (zxid, digest) in &status.digests {
                 // Java prints the digest as a signed number.
                 put(out, format_args!("{:x}: {}\n", zxid.0, digest.cast_signed()));
             }
         }
-        Word::Isro => out.push_str(if status.server.mode == Mode::ReadOnly { "ro" } else { "rw" }),
-        Word::Mntr => mntr(out, status),
-        Word::Ruok => out.push_str("imok"),
-        Word::Srst => out.push_str("Server stats reset.\n"),
-        Word::Srvr => srvr(out, status, false),
-        Word::Stat => srvr(out, status, true),
-        Word::TelnetClose => {}
-        Word::Wchc => {
+        FourLetterCommand::Isro => out.push_str(if status.server.mode == Mode::ReadOnly { "ro" } else { "rw" }),
+        FourLetterCommand::Mntr => mntr(out, status),
+        FourLetterCommand::Ruok => out.push_str("imok"),
+        FourLetterCommand::Srst => out.push_str("Server stats reset.\n"),
+        FourLetterCommand::Srvr => srvr(out, status, false),
+        FourLetterCommand::Stat => srvr(out, status, true),
+        FourLetterCommand::TelnetClose => {}
+        FourLetterCommand::Wchc => {
             for (session, paths) in &status.watches {
                 group(out, format_args!("{session}"), paths);
             }
             out.push('\n');
         }
-        Word::Wchp => {
+        FourLetterCommand::Wchp => {
             for (path, sessions) in by_path(&status.watches) {
                 group(out, format_args!("{path}"), &sessions);
             }
             out.push('\n');
         }
-        Word::Wchs => {
+        FourLetterCommand::Wchs => {
             let paths = by_path(&status.watches).len();
             let watches: usize = status.watches.values().map(BTreeSet::len).sum();
             put(out, format_args!("{} connections watching {paths} paths\n", status.watches.len()));

@@ -1,14 +1,14 @@
 //! The commands of Apache's AdminServer (`Commands`): their names, and the fields `command` and `error` that their JSON
 //! responses share.
 
-use super::four_letter::Word;
+use super::four_letter::FourLetterCommand;
 use super::json::{Fields, Json, fields};
 
 /// The error message that a server returns while it is starting, is stopping or has no leader.
 pub const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 
 macro_rules! commands {
-    ($($command:ident = $name:literal $(| $alias:literal)*, $word:ident;)*) => {
+    ($($command:ident = $name:literal $(| $alias:literal)*, $four_letter:ident;)*) => {
         /// An admin command.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Command {
@@ -36,9 +36,9 @@ macro_rules! commands {
 
             /// The four-letter command that collects the status for this admin command. Any side effect of the
             /// four-letter command also happens. For example, `stat_reset` uses `srst`, which resets the statistics.
-            pub const fn word(self) -> Word {
+            pub const fn four_letter(self) -> FourLetterCommand {
                 match self {
-                    $(Self::$command => Word::$word,)*
+                    $(Self::$command => FourLetterCommand::$four_letter,)*
                 }
             }
         }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 /// A four-letter command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Word {
+pub enum FourLetterCommand {
     /// The configuration.
     Conf,
     /// All connections in detail.
@@ -49,35 +49,35 @@ pub enum Word {
 }
 
 /// All commands.
-pub const WORDS: [Word; 19] = [
-    Word::Conf,
-    Word::Cons,
-    Word::Crst,
-    Word::Dirs,
-    Word::Dump,
-    Word::Envi,
-    Word::Gtmk,
-    Word::Hash,
-    Word::Isro,
-    Word::Mntr,
-    Word::Ruok,
-    Word::Srst,
-    Word::Srvr,
-    Word::Stat,
-    Word::Stmk,
-    Word::Wchc,
-    Word::Wchp,
-    Word::Wchs,
-    Word::TelnetClose,
+pub const ALL_COMMANDS: [FourLetterCommand; 19] = [
+    FourLetterCommand::Conf,
+    FourLetterCommand::Cons,
+    FourLetterCommand::Crst,
+    FourLetterCommand::Dirs,
+    FourLetterCommand::Dump,
+    FourLetterCommand::Envi,
+    FourLetterCommand::Gtmk,
+    FourLetterCommand::Hash,
+    FourLetterCommand::Isro,
+    FourLetterCommand::Mntr,
+    FourLetterCommand::Ruok,
+    FourLetterCommand::Srst,
+    FourLetterCommand::Srvr,
+    FourLetterCommand::Stat,
+    FourLetterCommand::Stmk,
+    FourLetterCommand::Wchc,
+    FourLetterCommand::Wchp,
+    FourLetterCommand::Wchs,
+    FourLetterCommand::TelnetClose,
 ];
 
-/// The length in bytes of the argument that follows [`Word::Stmk`]. The argument is a big-endian 64-bit mask.
+/// The length in bytes of the argument that follows [`FourLetterCommand::Stmk`]. The argument is a big-endian 64-bit mask.
 pub const STMK_ARGUMENT_LEN: usize = 8;
 
-impl Word {
+impl FourLetterCommand {
     /// Parses a command. Use it only on the first four bytes of a connection; later frames always start with a length.
     pub fn parse(bytes: [u8; 4]) -> Option<Self> {
-        WORDS.into_iter().find(|word| word.bytes() == bytes)
+        ALL_COMMANDS.into_iter().find(|command| command.bytes() == bytes)
     }
 
     /// The command's four bytes.
@@ -133,28 +133,28 @@ impl Word {
 
 /// The enabled commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Whitelist(BTreeSet<Word>);
+pub struct Whitelist(BTreeSet<FourLetterCommand>);
 
 impl Whitelist {
     /// Parses `4lw.commands.whitelist`: comma-separated names, or `*` for all. Unknown names are ignored. `srvr` is
     /// always allowed because zkServer.sh uses it. `isro` is allowed in read-only mode because clients use it.
     pub fn parse(list: Option<&str>, read_only_mode: bool) -> Self {
-        let mut words = BTreeSet::from([Word::Srvr]);
+        let mut commands = BTreeSet::from([FourLetterCommand::Srvr]);
         if read_only_mode {
-            words.insert(Word::Isro);
+            commands.insert(FourLetterCommand::Isro);
         }
         for name in list.unwrap_or_default().split(',').map(str::trim) {
             if name == "*" {
-                words.extend(WORDS);
+                commands.extend(ALL_COMMANDS);
             }
-            words.extend(WORDS.into_iter().filter(|word| word.name() == name));
+            commands.extend(ALL_COMMANDS.into_iter().filter(|command| command.name() == name));
         }
-        Self(words)
+        Self(commands)
     }
 
     /// Whether the command is enabled.
-    pub fn allows(&self, word: Word) -> bool {
-        self.0.contains(&word)
+    pub fn allows(&self, command: FourLetterCommand) -> bool {
+        self.0.contains(&command)
     }
 }
 
@@ -164,23 +164,28 @@ mod tests {
 
     #[test]
     fn four_letter_commands_are_parsed_from_their_bytes() {
-        assert_eq!(Word::parse(*b"ruok"), Some(Word::Ruok));
-        assert_eq!(Word::parse([0xff, 0xf4, 0xff, 0xfd]), Some(Word::TelnetClose));
-        assert_eq!(Word::parse(*b"RUOK"), None);
-        assert_eq!(Word::parse([0, 0, 0, 45]), None);
-        for word in WORDS {
-            assert_eq!(Word::parse(word.bytes()), Some(word));
+        assert_eq!(FourLetterCommand::parse(*b"ruok"), Some(FourLetterCommand::Ruok));
+        assert_eq!(FourLetterCommand::parse([0xff, 0xf4, 0xff, 0xfd]), Some(FourLetterCommand::TelnetClose));
+        assert_eq!(FourLetterCommand::parse(*b"RUOK"), None);
+        assert_eq!(FourLetterCommand::parse([0, 0, 0, 45]), None);
+        for command in ALL_COMMANDS {
+            assert_eq!(FourLetterCommand::parse(command.bytes()), Some(command));
         }
     }
 
     #[test]
     fn whitelist() {
         let default = Whitelist::parse(None, false);
-        assert!(WORDS.into_iter().all(|word| default.allows(word) == (word == Word::Srvr)));
+        assert!(
+            ALL_COMMANDS.into_iter().all(|command| default.allows(command) == (command == FourLetterCommand::Srvr))
+        );
         let some = Whitelist::parse(Some(" stat , ruok,,nope"), true);
-        let allowed: Vec<_> = WORDS.into_iter().filter(|&word| some.allows(word)).collect();
-        assert_eq!(allowed, [Word::Isro, Word::Ruok, Word::Srvr, Word::Stat]);
+        let allowed: Vec<_> = ALL_COMMANDS.into_iter().filter(|&command| some.allows(command)).collect();
+        assert_eq!(
+            allowed,
+            [FourLetterCommand::Isro, FourLetterCommand::Ruok, FourLetterCommand::Srvr, FourLetterCommand::Stat]
+        );
         let all = Whitelist::parse(Some("stat, *"), false);
-        assert!(WORDS.into_iter().all(|word| all.allows(word)));
+        assert!(ALL_COMMANDS.into_iter().all(|command| all.allows(command)));
     }
 }

@@ -31,6 +31,6 @@ pub mod status;
 pub mod version;
 
 pub use answer::{answer, answer_not_allowed, answer_not_serving, needs};
-pub use four_letter::{Whitelist, Word};
+pub use four_letter::{FourLetterCommand, Whitelist};
 pub use java::iso_time;
 pub use status::Status;

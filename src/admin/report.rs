@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::answer::{answer, average_ms, by_path, operation_name};
 use super::figures::Counter;
-use super::four_letter::Word;
+use super::four_letter::FourLetterCommand;
 use super::java;
 use super::json::{Fields, Json, fields};
 use super::status::{ConnectionStatus, Mode, ObserverStatus, Status};
@@ -102,7 +102,7 @@ fn paths_by_session(paths: &BTreeMap<SessionId, BTreeSet<String>>) -> Json {
 
 /// The response to the admin command `environment`: one field for each `key=value` line of `envi`.
 pub fn environment(status: &Status) -> Fields {
-    let text = answer(Word::Envi, status);
+    let text = answer(FourLetterCommand::Envi, status);
     text.lines().filter_map(|line| line.split_once('=')).map(|(key, value)| (key.to_owned(), value.into())).collect()
 }
 
@@ -142,7 +142,7 @@ pub fn monitor(status: &Status) -> Fields {
         let is_number = value.parse().is_ok_and(f64::is_finite);
         Some((name.to_owned(), if is_number { Json::Number(value.to_owned()) } else { value.into() }))
     };
-    answer(Word::Mntr, status).lines().filter_map(field).collect()
+    answer(FourLetterCommand::Mntr, status).lines().filter_map(field).collect()
 }
 
 /// The fields of the response to the admin command `observers`.

@@ -24,7 +24,7 @@ pub struct ClientConfig {
     /// `jute.maxbuffer`, bytes: a longer request is refused and its connection closed.
     pub request_len_max: u32,
     /// `4lw.commands.whitelist`: the four-letter commands that are enabled.
-    pub four_letter_words: Whitelist,
+    pub four_letter_whitelist: Whitelist,
 }
 
 impl ClientConfig {
@@ -54,7 +54,7 @@ impl ClientConfig {
             settings.notice(NoticeKind::Different, &setting, text);
         }
         let sessionless = settings.lenient_int("nio.sessionlessCnxnTimeout", 10_000);
-        let words = settings.text("4lw.commands.whitelist").map(|setting| setting.value);
+        let commands = settings.text("4lw.commands.whitelist").map(|setting| setting.value);
         Ok(Self {
             listen,
             listen_backlog: backlog.and_then(limit),
@@ -62,7 +62,7 @@ impl ClientConfig {
             cnxns_max: limit(cnxns_max),
             sessionless_timeout_ms: limit(sessionless).unwrap_or(10_000),
             request_len_max,
-            four_letter_words: Whitelist::parse(words.as_deref(), read_only_mode),
+            four_letter_whitelist: Whitelist::parse(commands.as_deref(), read_only_mode),
         })
     }
 }

@@ -231,7 +231,7 @@ impl Config {
             leader_serves: self.quorum.as_ref().is_none_or(|quorum| quorum.tuning.leader_serves),
             tick_ms: self.session.tick_ms,
             drain_timeout: DRAIN_TIMEOUT,
-            words: self.client.four_letter_words.clone(),
+            whitelist: self.client.four_letter_whitelist.clone(),
             is_inspected: self.http.is_enabled(),
             about: Arc::new(about),
         }

@@ -13,7 +13,7 @@ use super::console::Console;
 use super::exporter::Exporter;
 use super::options::Options;
 use crate::admin::figures::{Counter, Figures, Measure};
-use crate::admin::{self, Word};
+use crate::admin::{self, FourLetterCommand};
 use crate::rt::clock;
 use crate::server::Observation;
 use crate::server::inspector::{Inspector, Unavailable};
@@ -51,7 +51,7 @@ pub(super) struct Context {
     figures: Arc<Mutex<Figures>>,
     inspector: Mutex<Option<Inspector>>,
     /// One queue for each kind of query, so that a flood of one kind does not delay the others.
-    queues: Mutex<Vec<(Word, Arc<Queue<()>>)>>,
+    queues: Mutex<Vec<(FourLetterCommand, Arc<Queue<()>>)>>,
     /// An additional queue, shared by all queries that list connections, sessions or watches. It lets only one such
     /// query at a time use memory and a worker thread.
     listings: Arc<Queue<()>>,
@@ -95,21 +95,21 @@ impl Context {
         self.inspector.lock().unwrap_or_else(PoisonError::into_inner).clone().ok_or(Unavailable::Starting)
     }
 
-    /// Collects the status that the four-letter command `word` needs, and passes it to `render`. The status is always
+    /// Collects the status that `command` needs, and passes it to `render`. The status is always
     /// fresh: it never dates from before this call. `render` runs on a worker thread, so it may block or be slow.
     ///
-    /// Calls with the same `word` run one at a time, with a pause between them. This bounds their memory and CPU use.
+    /// Calls with the same `command` run one at a time, with a pause between them. This bounds their memory and CPU use.
     pub(super) async fn observe<T: Send + 'static>(
         &self,
-        word: Word,
+        command: FourLetterCommand,
         render: impl FnOnce(Observation) -> T + Send + 'static,
     ) -> Result<T, Unavailable> {
         let turn = async {
-            let own = self.queue(word).lock_owned().await;
-            (own, if is_listing(word) { Some(self.listings.clone().lock_owned().await) } else { None })
+            let own = self.queue(command).lock_owned().await;
+            (own, if is_listing(command) { Some(self.listings.clone().lock_owned().await) } else { None })
         };
         let turn = timeout(QUEUE_TIMEOUT, turn).await.map_err(|_| Unavailable::Unresponsive)?;
-        let pause_max = if is_listing(word) { LISTING_PAUSE_MAX } else { PAUSE_MAX };
+        let pause_max = if is_listing(command) { LISTING_PAUSE_MAX } else { PAUSE_MAX };
         let inspector = self.inspector()?;
         let (reply, answer) = tokio::sync::oneshot::channel();
         // Do the work in a separate task, which holds the queue's lock (`turn`) until the pause has ended. The future
@@ -117,7 +117,7 @@ impl Context {
         // release the lock early, and the next call would start without the pause.
         tokio::spawn(async move {
             let begun = clock::now();
-            let gathering = timeout(GATHER_TIMEOUT, inspector.gather(word)).await;
+            let gathering = timeout(GATHER_TIMEOUT, inspector.gather(command)).await;
             let pause = sleep((clock::now().since(begun) * PAUSE_FACTOR).min(pause_max));
             let result = match gathering.unwrap_or(Err(Unavailable::Unresponsive)) {
                 Ok(gathering) => {
@@ -140,19 +140,19 @@ impl Context {
         answer.await.unwrap_or(Err(Unavailable::Stopping))
     }
 
-    fn queue(&self, word: Word) -> Arc<Queue<()>> {
+    fn queue(&self, command: FourLetterCommand) -> Arc<Queue<()>> {
         let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, queue)) = queues.iter().find(|(known, _)| *known == word) {
+        if let Some((_, queue)) = queues.iter().find(|(known, _)| *known == command) {
             return Arc::clone(queue);
         }
         let queue = Arc::default();
-        queues.push((word, Arc::clone(&queue)));
+        queues.push((command, Arc::clone(&queue)));
         queue
     }
 }
 
 /// Whether the response grows with the number of connections, sessions or watches.
-fn is_listing(word: Word) -> bool {
-    let needs = admin::needs(word);
+fn is_listing(command: FourLetterCommand) -> bool {
+    let needs = admin::needs(command);
     needs.connections || needs.sessions || needs.watches
 }

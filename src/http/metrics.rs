@@ -7,7 +7,7 @@ use hyper::{Method, StatusCode};
 
 use super::context::Context;
 use super::exchange::{Request, Response, WithHeader, method_not_allowed, unavailable, whole};
-use crate::admin::Word;
+use crate::admin::FourLetterCommand;
 use crate::admin::prometheus::{Format, Window};
 use crate::server::inspector::Unavailable;
 
@@ -24,7 +24,7 @@ pub(super) async fn respond(context: &Arc<Context>, request: Request) -> Respons
         let (context, format) = (context.clone(), format.clone());
         move |observation| context.exporter.of_running(observation, &format)
     };
-    let body = match context.observe(Word::Mntr, render).await {
+    let body = match context.observe(FourLetterCommand::Mntr, render).await {
         Ok(body) => body,
         Err(Unavailable::Starting) => context.exporter.of_starting(&format),
         Err(reason) => return unavailable(reason),
@@ -39,6 +39,6 @@ pub(super) async fn slide_window(context: Arc<Context>) {
         tokio::time::sleep(Window::STEP).await;
         let shared = context.clone();
         // Ignore a failure, because the next iteration advances the window again.
-        let _ = context.observe(Word::Mntr, move |observation| shared.exporter.advance(observation)).await;
+        let _ = context.observe(FourLetterCommand::Mntr, move |observation| shared.exporter.advance(observation)).await;
     }
 }

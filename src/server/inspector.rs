@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 pub use self::console::ClientPort;
 use super::shard::{Gathering, SharedCounts, ToShardInbox};
-use crate::admin::Word;
+use crate::admin::FourLetterCommand;
 use crate::admin::figures::Figures;
 use crate::admin::health::{Health, State};
 use crate::ids::Zxid;
@@ -63,20 +63,20 @@ impl Inspector {
         }
     }
 
-    /// Collects the data for the four-letter command `word`. The commands `srst` and `crst` also reset the statistics.
-    /// This works even if `word` is not in the whitelist of four-letter commands. It also works in every server role,
+    /// Collects the data for `command`. The commands `srst` and `crst` also reset the statistics.
+    /// This works even if `command` is not in the whitelist of four-letter commands. It also works in every server role,
     /// even during an election.
     ///
     /// Each call costs the shards some work, so the caller must limit how often it calls this function.
     ///
     /// # Errors
     /// If the server is stopping, or if the inbox of the first shard, which handles this request, is full.
-    pub async fn gather(&self, word: Word) -> Result<Gathering, Unavailable> {
+    pub async fn gather(&self, command: FourLetterCommand) -> Result<Gathering, Unavailable> {
         if self.shared.is_stopping.load(Ordering::Relaxed) {
             return Err(Unavailable::Stopping);
         }
         let (reply, answer) = oneshot::channel();
-        match self.shards[0].try_send(ToShardInbox::Inspect(word, reply)) {
+        match self.shards[0].try_send(ToShardInbox::Inspect(command, reply)) {
             Ok(()) => answer.await.map_err(|_| Unavailable::Stopping),
             Err(TrySendError::Full(_)) => Err(Unavailable::Unresponsive),
             Err(TrySendError::Closed(_)) => Err(Unavailable::Stopping),

@@ -110,7 +110,7 @@ impl Options {
                 leader_serves: true,
                 tick_ms: 2000,
                 drain_timeout: Duration::from_millis(500),
-                words: admin::Whitelist::parse(None, false),
+                whitelist: admin::Whitelist::parse(None, false),
                 is_inspected: false,
                 about: Arc::new(about),
             },
@@ -330,7 +330,7 @@ pub struct ShardOptions {
     /// How long closing a connection or stopping the server may take.
     pub drain_timeout: Duration,
     /// The allowed four-letter commands.
-    pub words: admin::four_letter::Whitelist,
+    pub whitelist: admin::four_letter::Whitelist,
     /// Whether an HTTP interface is enabled. If so, it can query the shards for metrics.
     pub is_inspected: bool,
     /// Information for `conf`, `envi` and other commands.
@@ -340,7 +340,7 @@ pub struct ShardOptions {
 impl ShardOptions {
     /// Whether to collect the metrics that only `mntr` and the HTTP interfaces report.
     pub fn is_monitored(&self) -> bool {
-        self.is_inspected || self.words.allows(admin::Word::Mntr)
+        self.is_inspected || self.whitelist.allows(admin::FourLetterCommand::Mntr)
     }
 }
 

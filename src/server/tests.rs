@@ -100,10 +100,10 @@ fn expect_end(mut stream: &TcpStream) {
 }
 
 /// Sends a four-letter command and returns its output.
-fn ask(server: &Server, word: &str) -> String {
+fn ask(server: &Server, command: &str) -> String {
     let mut stream = TcpStream::connect(server.address()).expect("connects");
     stream.set_read_timeout(Some(PATIENCE)).expect("a live socket");
-    stream.write_all(word.as_bytes()).expect("sent");
+    stream.write_all(command.as_bytes()).expect("sent");
     let mut told = String::new();
     stream.read_to_string(&mut told).expect("an answer");
     told
@@ -121,7 +121,7 @@ fn concurrent_clients_all_receive_the_four_letter_command_response() {
     (&client).write_all(&out).expect("sent");
     receive(&client);
     let own = client.local_addr().expect("a live socket").to_string();
-    for (word, told) in [
+    for (command, told) in [
         ("wchp", "/\n\t0x"),
         ("wchs", "Total watches:1\n"),
         ("cons", own.as_str()),
@@ -133,10 +133,10 @@ fn concurrent_clients_all_receive_the_four_letter_command_response() {
         ("crst", "Connection stats reset.\n"),
     ] {
         thread::scope(|scope| {
-            let asked: Vec<_> = (0..20).map(|_| scope.spawn(|| ask(&server, word))).collect();
+            let asked: Vec<_> = (0..20).map(|_| scope.spawn(|| ask(&server, command))).collect();
             for answer in asked {
                 let answer = answer.join().expect("answered");
-                assert!(answer.contains(told), "{word}: {answer}");
+                assert!(answer.contains(told), "{command}: {answer}");
             }
         });
     }
@@ -170,7 +170,7 @@ fn a_member_without_a_leader_rejects_clients_and_reports_not_serving() {
     let folder = tempfile::tempdir().expect("a folder");
     let server = Server::start(members(folder.path()).remove(0)).expect("starts");
     let not_serving = "This ZooKeeper instance is not currently serving requests";
-    for (word, answer) in [
+    for (command, answer) in [
         ("srvr", format!("{not_serving}\n")),
         ("stat", format!("{not_serving}\n")),
         ("mntr", format!("{not_serving}\n")),
@@ -179,7 +179,7 @@ fn a_member_without_a_leader_rejects_clients_and_reports_not_serving() {
         ("isro", "null".to_owned()),
         ("ruok", "imok".to_owned()),
     ] {
-        assert_eq!(ask(&server, word), answer, "{word}");
+        assert_eq!(ask(&server, command), answer, "{command}");
     }
     let stream = TcpStream::connect(server.address()).expect("connects");
     stream.set_read_timeout(Some(PATIENCE)).expect("a live socket");
@@ -253,7 +253,7 @@ fn mntr_reports_latencies_per_operation_and_stage() {
     // Use two shards, so that the test covers the merging of their metrics.
     options.cores.shards = vec![None, None];
     options.replica.shards = 2;
-    options.shard.words = Whitelist::parse(Some("*"), false);
+    options.shard.whitelist = Whitelist::parse(Some("*"), false);
     let server = Server::start(options).expect("starts");
     let clients = [connect(&server), connect(&server)];
     for client in &clients {
@@ -342,7 +342,7 @@ fn check_reset(server: &Server, mut client: &TcpStream) {
 fn a_sync_that_takes_too_long_is_counted() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut options = Options::in_folder(folder.path());
-    options.shard.words = Whitelist::parse(Some("mntr"), false);
+    options.shard.whitelist = Whitelist::parse(Some("mntr"), false);
     options.sync_warning = Duration::from_secs(3600);
     let server = Server::start(options).expect("starts");
     drop(connect(&server));
@@ -362,7 +362,7 @@ fn monitored(server: &Server, key: &str) -> u64 {
 
 fn watched(folder: &std::path::Path) -> Options {
     let mut options = Options::in_folder(folder);
-    options.shard.words = Whitelist::parse(Some("*"), false);
+    options.shard.whitelist = Whitelist::parse(Some("*"), false);
     options
 }
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::super::figures::{Counter, Figures, Latency, Measure};
-use super::super::four_letter::WORDS;
+use super::super::four_letter::ALL_COMMANDS;
 use super::super::keyed::Keyed;
 use super::super::status::{
     About, ConfStatus, ConnectionSession, EnsembleStatus, EnvironmentStatus, LeaderStatus, MemberStatus, MemoryStatus,
@@ -143,7 +143,7 @@ fn status() -> Status {
 #[test]
 fn conf() {
     assert_eq!(
-        answer(Word::Conf, &status()),
+        answer(FourLetterCommand::Conf, &status()),
         "clientPort=28731\nsecureClientPort=-1\ndataDir=/data/zoo-1\ndataDirSize=67109337\ndataLogDir=/log/zoo-1\n\
          dataLogSize=67109338\ntickTime=2000\nmaxClientCnxns=60\nminSessionTimeout=4000\nmaxSessionTimeout=40000\n\
          clientPortListenBacklog=-1\nserverId=0\n"
@@ -153,7 +153,7 @@ fn conf() {
 #[test]
 fn cons() {
     assert_eq!(
-        answer(Word::Cons, &status()),
+        answer(FourLetterCommand::Cons, &status()),
         " /127.0.0.1:56828[0](queued=0,recved=1,sent=0)\n \
          /127.0.0.1:56804[1](queued=0,recved=7,sent=6,sid=0x1000011a3280000,lop=EXIS,est=1795358777182,to=30000,\
          lcxid=0x6,lzxid=0x3,lresp=1184331,llat=0,minlat=0,avglat=5,maxlat=10)\n \
@@ -163,7 +163,7 @@ fn cons() {
     let session = status.connections[1].session.as_mut().unwrap();
     (session.last_cxid, session.last_op) = (Some(-2), None);
     status.connections[1].writing = true;
-    let text = answer(Word::Cons, &status);
+    let text = answer(FourLetterCommand::Cons, &status);
     assert!(text.contains("[5](queued") && text.contains("lop=NA,est"), "{text}");
     assert!(!text.contains("lcxid"), "a ping's xid is not reported: {text}");
 }
@@ -171,7 +171,7 @@ fn cons() {
 #[test]
 fn dump() {
     assert_eq!(
-        answer(Word::Dump, &status()),
+        answer(FourLetterCommand::Dump, &status()),
         "SessionTracker dump:\nSession Sets (1)/(1):\n1 expire at Sun Nov 22 14:46:48 UTC 2026:\n\t0x1000011a3280000\n\
          ephemeral nodes dump:\nSessions with Ephemerals (1):\n0x1000011a3280000:\n\t/e1\n\t/e2\n\
          Connections dump:\nConnections Sets (2)/(2):\n\
@@ -185,46 +185,48 @@ fn srvr_and_stat() {
     let tail = "Latency min/avg/max: 0/3.9667/10\nReceived: 20\nSent: 19\nConnections: 3\nOutstanding: 0\nZxid: 0x3\n\
                 Mode: standalone\nNode count: 7\n";
     let head = format!("Zookeeper version: {}\n", full_version());
-    assert_eq!(answer(Word::Srvr, &status()), format!("{head}{tail}"));
+    assert_eq!(answer(FourLetterCommand::Srvr, &status()), format!("{head}{tail}"));
     let clients = "Clients:\n /127.0.0.1:56828[0](queued=0,recved=1,sent=0)\n \
                    /127.0.0.1:56804[1](queued=0,recved=7,sent=6)\n \
                    /127.0.0.1:56814[1](queued=0,recved=7,sent=6)\n\n";
-    assert_eq!(answer(Word::Stat, &status()), format!("{head}{clients}{tail}"));
+    assert_eq!(answer(FourLetterCommand::Stat, &status()), format!("{head}{clients}{tail}"));
     let mut status = status();
     status.server.mode = Mode::ReadOnly;
-    assert!(answer(Word::Srvr, &status).contains("\nREAD-ONLY mode; serving only read-only clients\nLatency"));
-    assert_eq!(answer(Word::Isro, &status), "ro");
+    assert!(
+        answer(FourLetterCommand::Srvr, &status).contains("\nREAD-ONLY mode; serving only read-only clients\nLatency")
+    );
+    assert_eq!(answer(FourLetterCommand::Isro, &status), "ro");
 }
 
 #[test]
 fn watches() {
     let status = status();
-    assert_eq!(answer(Word::Wchc, &status), "0x2\n\t/e1\n0x1000011a3280000\n\t/e1\n\t/e2\n\t/none\n\n");
+    assert_eq!(answer(FourLetterCommand::Wchc, &status), "0x2\n\t/e1\n0x1000011a3280000\n\t/e1\n\t/e2\n\t/none\n\n");
     assert_eq!(
-        answer(Word::Wchp, &status),
+        answer(FourLetterCommand::Wchp, &status),
         "/e1\n\t0x2\n\t0x1000011a3280000\n/e2\n\t0x1000011a3280000\n/none\n\t0x1000011a3280000\n\n"
     );
-    assert_eq!(answer(Word::Wchs, &status), "2 connections watching 3 paths\nTotal watches:4\n");
+    assert_eq!(answer(FourLetterCommand::Wchs, &status), "2 connections watching 3 paths\nTotal watches:4\n");
 }
 
 #[test]
 fn commands_with_short_responses() {
     let status = status();
-    for (word, text) in [
-        (Word::Crst, "Connection stats reset.\n"),
-        (Word::Srst, "Server stats reset.\n"),
-        (Word::Dirs, "datadir_size: 67109337\nlogdir_size: 67109338\n"),
-        (Word::Gtmk, "306"),
-        (Word::Stmk, "306"),
-        (Word::Hash, "80: 5\n100: -2\n"),
-        (Word::Isro, "rw"),
-        (Word::Ruok, "imok"),
-        (Word::TelnetClose, ""),
+    for (command, text) in [
+        (FourLetterCommand::Crst, "Connection stats reset.\n"),
+        (FourLetterCommand::Srst, "Server stats reset.\n"),
+        (FourLetterCommand::Dirs, "datadir_size: 67109337\nlogdir_size: 67109338\n"),
+        (FourLetterCommand::Gtmk, "306"),
+        (FourLetterCommand::Stmk, "306"),
+        (FourLetterCommand::Hash, "80: 5\n100: -2\n"),
+        (FourLetterCommand::Isro, "rw"),
+        (FourLetterCommand::Ruok, "imok"),
+        (FourLetterCommand::TelnetClose, ""),
     ] {
-        assert_eq!(answer(word, &status), text, "{word:?}");
+        assert_eq!(answer(command, &status), text, "{command:?}");
     }
     assert_eq!(
-        answer(Word::Envi, &status),
+        answer(FourLetterCommand::Envi, &status),
         format!(
             "Environment:\nzookeeper.version={}\nhost.name=localhost\njava.version=<NA>\njava.vendor=<NA>\njava.home=<NA>\n\
              java.class.path=<NA>\njava.library.path=<NA>\njava.io.tmpdir=<NA>\njava.compiler=<NA>\nos.name=Linux\nos.memory.free=249MB\n\
@@ -236,7 +238,7 @@ fn commands_with_short_responses() {
 
 #[test]
 fn mntr() {
-    let text = answer(Word::Mntr, &status());
+    let text = answer(FourLetterCommand::Mntr, &status());
     let lines: BTreeMap<_, _> = text.lines().map(|line| line.split_once('\t').unwrap()).collect();
     assert_eq!(text.lines().count(), lines.len(), "no key twice");
     assert!(text.starts_with(&format!("zk_version\t{}\nzk_server_state\tstandalone\n", full_version())));
@@ -282,7 +284,7 @@ fn mntr() {
     assert!(!lines.contains_key("zk_op_getData_latency_cnt"), "no getData request was recorded");
     let mut bare = status();
     (bare.monitor.open_files, bare.monitor.response_bytes) = (None, None);
-    let text = answer(Word::Mntr, &bare);
+    let text = answer(FourLetterCommand::Mntr, &bare);
     assert!(!text.contains("open_file_descriptor"), "unknown values are omitted");
     assert!(text.contains("zk_last_client_response_size\t-1\n"), "-1 until the first response, as in Apache");
 }
@@ -299,7 +301,7 @@ fn mntr_uses_apaches_names_only() {
     // These are the prefixes of the keys that this server adds to Apache's `mntr` output. The last one counts slow
     // fsyncs. Apache has that counter too, but since 3.5 it reports the counter only through its admin server.
     let ours = ["zk_stage_", "zk_op_", "zk_audit_", "zk_fsync_threshold_exceed_count"];
-    let strangers: Vec<_> = answer(Word::Mntr, &status)
+    let strangers: Vec<_> = answer(FourLetterCommand::Mntr, &status)
         .lines()
         .map(|line| line.split('\t').next().unwrap().to_owned())
         .filter(|key| !known.contains(key.as_str()) && !ours.iter().any(|ours| key.starts_with(ours)))
@@ -311,7 +313,7 @@ fn mntr_uses_apaches_names_only() {
 fn mntr_has_all_of_apaches_names() {
     let mut status = status();
     status.monitor.figures = Figures::of(Counter::ALL, Measure::ALL, Latency::ALL);
-    let text = answer(Word::Mntr, &status);
+    let text = answer(FourLetterCommand::Mntr, &status);
     let told: BTreeSet<_> = text.lines().filter_map(|line| line.split('\t').next()).collect();
     let missing: Vec<_> = APACHES.lines().filter(|key| !told.contains(key)).collect();
     assert!(missing.is_empty(), "{missing:?}");
@@ -341,13 +343,13 @@ fn members_of_an_ensemble() {
         lags: BTreeMap::from([(1, 0), (4, 7)]),
         ..Default::default()
     });
-    assert!(answer(Word::Conf, &leader).ends_with(
+    assert!(answer(FourLetterCommand::Conf, &leader).ends_with(
         "serverId=2\ninitLimit=10\nsyncLimit=5\nelectionAlg=3\nelectionPort=24682\nquorumPort=24672\npeerType=0\n\
          membership: \nserver.1=127.0.0.1:24671:24681:participant\nserver.4=127.0.0.1:24674:24684:observer\nversion=0"
     ));
-    let text = answer(Word::Srvr, &leader);
+    let text = answer(FourLetterCommand::Srvr, &leader);
     assert!(text.ends_with("Mode: leader\nNode count: 7\nProposal sizes last/min/max: -1/-1/-1\n"), "{text}");
-    let text = answer(Word::Mntr, &leader);
+    let text = answer(FourLetterCommand::Mntr, &leader);
     for line in [
         "zk_server_state\tleader",
         "zk_peer_state\tleading - broadcast",
@@ -364,17 +366,17 @@ fn members_of_an_ensemble() {
     ] {
         assert!(text.lines().any(|told| told == line), "{line}: {text}");
     }
-    assert!(answer(Word::Dump, &leader).contains("Session Sets (1)/(1):"));
+    assert!(answer(FourLetterCommand::Dump, &leader).contains("Session Sets (1)/(1):"));
 
     let mut follower = status();
     follower.server.mode = Mode::Observer;
     let global_sessions = BTreeMap::from([(SESSION, 30_000)]);
     follower.ensemble = Some(EnsembleStatus { observer_master: Some(2), global_sessions, ..Default::default() });
-    assert!(answer(Word::Srvr, &follower).ends_with("Mode: observer\nNode count: 7\n"));
-    let text = answer(Word::Mntr, &follower);
+    assert!(answer(FourLetterCommand::Srvr, &follower).ends_with("Mode: observer\nNode count: 7\n"));
+    let text = answer(FourLetterCommand::Mntr, &follower);
     assert!(text.contains("zk_peer_state\tobserving - broadcast\n") && text.contains("zk_observer_master_id\t2\n"));
     assert!(!text.contains("zk_learners") && !text.contains("proposal_size"), "{text}");
-    let text = answer(Word::Dump, &follower);
+    let text = answer(FourLetterCommand::Dump, &follower);
     assert!(
         text.starts_with("SessionTracker dump:\nGlobal Sessions(1):\n0x1000011a3280000\t30000ms\nephemeral"),
         "{text}"
@@ -383,25 +385,28 @@ fn members_of_an_ensemble() {
 
 #[test]
 fn refusals() {
-    assert_eq!(answer_not_allowed(Word::Stat), "stat is not executed because it is not in the whitelist.\n");
     assert_eq!(
-        answer_not_allowed(Word::TelnetClose),
+        answer_not_allowed(FourLetterCommand::Stat),
+        "stat is not executed because it is not in the whitelist.\n"
+    );
+    assert_eq!(
+        answer_not_allowed(FourLetterCommand::TelnetClose),
         "telnet close is not executed because it is not in the whitelist.\n"
     );
     let status = status();
     let not_serving = "This ZooKeeper instance is not currently serving requests";
-    assert_eq!(answer_not_serving(Word::Srvr, &status), format!("{not_serving}\n"));
-    assert_eq!(answer_not_serving(Word::Hash, &status), not_serving);
-    assert_eq!(answer_not_serving(Word::Isro, &status), "null");
-    assert_eq!(answer_not_serving(Word::Ruok, &status), "imok");
+    assert_eq!(answer_not_serving(FourLetterCommand::Srvr, &status), format!("{not_serving}\n"));
+    assert_eq!(answer_not_serving(FourLetterCommand::Hash, &status), not_serving);
+    assert_eq!(answer_not_serving(FourLetterCommand::Isro, &status), "null");
+    assert_eq!(answer_not_serving(FourLetterCommand::Ruok, &status), "imok");
 }
 
 /// A command reads only the data that [`needs`] lists.
 #[test]
 fn each_command_uses_only_the_status_fields_it_declares() {
     let full = status();
-    for word in WORDS {
-        let needs = needs(word);
+    for command in ALL_COMMANDS {
+        let needs = needs(command);
         let mut part = full.clone();
         let empty = Status::default();
         if !needs.connections {
@@ -425,6 +430,6 @@ fn each_command_uses_only_the_status_fields_it_declares() {
         if !needs.digests {
             part.digests = empty.digests;
         }
-        assert_eq!(answer(word, &part), answer(word, &full), "{word:?}");
+        assert_eq!(answer(command, &part), answer(command, &full), "{command:?}");
     }
 }

@@ -7,7 +7,7 @@ use std::fs;
 use tempfile::TempDir;
 
 use super::*;
-use crate::admin::{Whitelist, Word};
+use crate::admin::{FourLetterCommand, Whitelist};
 use crate::config::*;
 use crate::pipeline::auth::DigestAlgorithm;
 use crate::quorum::PeerType;
@@ -101,8 +101,8 @@ fn defaults() {
     assert_eq!((session.timeout_min_ms, session.timeout_max_ms), (6000, 60_000));
     assert_eq!((client.listen_backlog, client.cnxns_per_address_max, client.cnxns_max), (None, Some(60), None));
     assert_eq!((client.request_len_max, client.sessionless_timeout_ms), (1_048_575, 10_000));
-    assert!(client.four_letter_words.allows(Word::Srvr));
-    assert!(!client.four_letter_words.allows(Word::Stat));
+    assert!(client.four_letter_whitelist.allows(FourLetterCommand::Srvr));
+    assert!(!client.four_letter_whitelist.allows(FourLetterCommand::Stat));
     assert_eq!(
         access,
         AccessConfig {
@@ -165,7 +165,7 @@ fn every_supported_key_takes_effect() {
     );
     assert_eq!((client.listen_backlog, client.cnxns_per_address_max, client.cnxns_max), (Some(9), Some(7), Some(8)));
     assert_eq!((client.request_len_max, client.sessionless_timeout_ms), (4096, 500));
-    assert_eq!(client.four_letter_words, Whitelist::parse(Some("stat,ruok,isro"), false));
+    assert_eq!(client.four_letter_whitelist, Whitelist::parse(Some("stat,ruok,isro"), false));
     assert_eq!(
         access,
         AccessConfig {

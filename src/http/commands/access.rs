@@ -4,7 +4,7 @@ use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, HOST, ORIGIN, REFERER};
 
 use super::reply::{self, Refusal, check_serving};
-use crate::admin::Word;
+use crate::admin::FourLetterCommand;
 use crate::admin::command::Command;
 use crate::http::console::has_known_host;
 use crate::http::context::Context;
@@ -59,7 +59,7 @@ pub(super) async fn authorize(
         };
         if is_allowed { Ok(()) } else { Err(Refusal::NotAuthorized) }
     };
-    let result = context.observe(Word::Isro, check).await?;
+    let result = context.observe(FourLetterCommand::Isro, check).await?;
     if result == Err(Refusal::NotAuthorized) {
         tracing::warn!(target: "http", peer = %peer.address, command = command.name(), "admin command not authorized");
         audit.finished(false);

@@ -20,7 +20,7 @@ pub(super) async fn run(context: &Arc<Context>, command: Command, request: Reque
     }
     let shared = context.clone();
     let render = move |observation| check_serving(command, &observation).map(|()| body(&shared, command, observation));
-    Ok(reply::ok(context.observe(command.word(), render).await??))
+    Ok(reply::ok(context.observe(command.four_letter(), render).await??))
 }
 
 fn set_trace_mask(context: &Context, text: Option<&str>) -> reply::Result {

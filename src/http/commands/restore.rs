@@ -37,7 +37,7 @@ pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request, a
         return Ok(reply::refusal(StatusCode::SERVICE_UNAVAILABLE, COMMAND.name(), error));
     }
     let restorer = context.commands.restorer.get().ok_or(Refusal::NotServing)?.clone();
-    let current = context.observe(COMMAND.word(), |observation| observation.version).await?;
+    let current = context.observe(COMMAND.four_letter(), |observation| observation.version).await?;
     let begun = clock::now();
     let permit = match context.commands.restores.admit(begun, options.interval) {
         Ok(permit) => permit,

@@ -49,7 +49,7 @@ pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request, a
     };
     let is_streaming = parameter(&request, "streaming").is_none_or(|value| value.eq_ignore_ascii_case("true"));
     let capture = |observation| check_serving(COMMAND, &observation).map(|()| Backup::new(observation));
-    let backup = context.observe(COMMAND.word(), capture).await??;
+    let backup = context.observe(COMMAND.four_letter(), capture).await??;
     let (zxid, folder) = (backup.zxid(), options.backup_folder.clone());
     let prepare = move || -> io::Result<_> {
         let prepared = if is_streaming {

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::paging::{Paging, shortened};
 use super::reply::{Failure, Reply, ok};
 use super::report::parse_hex;
-use crate::admin::Word;
+use crate::admin::FourLetterCommand;
 use crate::admin::status::ConnectionStatus;
 use crate::http::context::Context;
 use crate::http::exchange::{Request, parameter};
@@ -32,7 +32,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The console runs this four-letter command to get the current tree. The server collects a status for every command,
 /// and that status always includes the tree. `gtmk` is a cheap choice, because it does not query the shards.
-pub(super) const TREE_ONLY: Word = Word::Gtmk;
+pub(super) const TREE_ONLY: FourLetterCommand = FourLetterCommand::Gtmk;
 
 /// One row of the session list. It shows a session with its connection, a session without a connection to this server,
 /// or a connection that has no session yet.

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use super::history::Sample;
 use super::report::Space;
 use super::state::lock;
-use crate::admin::Word;
+use crate::admin::FourLetterCommand;
 use crate::http::context::Context;
 use crate::rt::{clock, process};
 use crate::server::Gathering;
@@ -62,7 +62,7 @@ pub(super) async fn recent(context: &Context) -> Result<Arc<Sample>, Unavailable
 
 async fn take(context: &Context) -> Result<Sample, Unavailable> {
     let inspector = context.inspector()?;
-    let gathering = timeout(GATHER_TIMEOUT, inspector.gather(Word::Srvr)).await;
+    let gathering = timeout(GATHER_TIMEOUT, inspector.gather(FourLetterCommand::Srvr)).await;
     let gathering = gathering.map_err(|_| Unavailable::Unresponsive)??;
     tokio::task::spawn_blocking(|| finish(gathering)).await.ok().flatten().ok_or(Unavailable::Stopping)
 }

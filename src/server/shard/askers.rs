@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use tokio::sync::oneshot;
 
 use super::gathering::Gathering;
-use crate::admin::Word;
+use crate::admin::FourLetterCommand;
 use crate::replica::message::ConnectionId;
 
 /// Maximum number of waiting connections per shard. Further ones are rejected.
@@ -20,55 +20,55 @@ pub(super) struct Askers {
     /// The four-letter commands that are running now. The key is the ticket, a number that identifies the run. The
     /// value is the command and the connections that wait for its output. A run stays in this map even if all its
     /// connections have closed.
-    begun: BTreeMap<u32, (Word, Vec<ConnectionId>)>,
+    begun: BTreeMap<u32, (FourLetterCommand, Vec<ConnectionId>)>,
     /// Connections that wait for the next run of a four-letter command, each with its command.
-    waiting: Vec<(Word, ConnectionId)>,
+    waiting: Vec<(FourLetterCommand, ConnectionId)>,
     /// Queries from the HTTP interfaces, by ticket. This map needs no size limit, because the HTTP interfaces limit
     /// their own queries.
-    inspections: BTreeMap<u32, (Word, oneshot::Sender<Gathering>)>,
+    inspections: BTreeMap<u32, (FourLetterCommand, oneshot::Sender<Gathering>)>,
     next_ticket: u32,
 }
 
 impl Askers {
     /// Queues a connection's four-letter command. Returns `false` if too many commands are already waiting.
-    pub(super) fn add(&mut self, word: Word, connection: ConnectionId) -> bool {
+    pub(super) fn add(&mut self, command: FourLetterCommand, connection: ConnectionId) -> bool {
         let begun: usize = self.begun.values().map(|(_, askers)| askers.len()).sum();
         let has_room = begun + self.waiting.len() < ASKERS_MAX;
         if has_room {
-            self.waiting.push((word, connection));
+            self.waiting.push((command, connection));
         }
         has_room
     }
 
-    /// Starts one run of the command `word` for all connections that wait for it. Returns the number (ticket) that
+    /// Starts one run of `command` for all connections that wait for it. Returns the number (ticket) that
     /// identifies the run. Returns `None` if no connection waits, or if the command is already running.
-    pub(super) fn begin(&mut self, word: Word) -> Option<u32> {
-        if self.begun.values().any(|(begun, _)| *begun == word) {
+    pub(super) fn begin(&mut self, command: FourLetterCommand) -> Option<u32> {
+        if self.begun.values().any(|(begun, _)| *begun == command) {
             return None;
         }
         let waiting = std::mem::take(&mut self.waiting);
-        let (own, others): (Vec<_>, _) = waiting.into_iter().partition(|(asked, _)| *asked == word);
+        let (own, others): (Vec<_>, _) = waiting.into_iter().partition(|(asked, _)| *asked == command);
         self.waiting = others;
         if own.is_empty() {
             return None;
         }
         let ticket = self.take_ticket();
-        self.begun.insert(ticket, (word, own.into_iter().map(|(_, connection)| connection).collect()));
+        self.begun.insert(ticket, (command, own.into_iter().map(|(_, connection)| connection).collect()));
         Some(ticket)
     }
 
-    /// Registers a query for the four-letter command `word` on behalf of an HTTP request. Returns the ticket number
+    /// Registers a query for `command` on behalf of an HTTP request. Returns the ticket number
     /// that identifies the query.
-    pub(super) fn begin_inspection(&mut self, word: Word, reply: oneshot::Sender<Gathering>) -> u32 {
+    pub(super) fn begin_inspection(&mut self, command: FourLetterCommand, reply: oneshot::Sender<Gathering>) -> u32 {
         self.inspections.retain(|_, (_, reply)| !reply.is_closed());
         let ticket = self.take_ticket();
-        self.inspections.insert(ticket, (word, reply));
+        self.inspections.insert(ticket, (command, reply));
         ticket
     }
 
     /// If `ticket` belongs to a query of the HTTP interfaces, removes that query and returns its command and the
     /// channel for its result.
-    pub(super) fn end_inspection(&mut self, ticket: u32) -> Option<(Word, oneshot::Sender<Gathering>)> {
+    pub(super) fn end_inspection(&mut self, ticket: u32) -> Option<(FourLetterCommand, oneshot::Sender<Gathering>)> {
         self.inspections.remove(&ticket)
     }
 
@@ -79,13 +79,13 @@ impl Askers {
     }
 
     /// Returns the four-letter command that is running under `ticket`, if any.
-    pub(super) fn word(&self, ticket: u32) -> Option<Word> {
-        self.begun.get(&ticket).map(|(word, _)| *word)
+    pub(super) fn command(&self, ticket: u32) -> Option<FourLetterCommand> {
+        self.begun.get(&ticket).map(|(command, _)| *command)
     }
 
     /// Completes the run with this ticket. Returns its four-letter command and the connections that wait for the
     /// output.
-    pub(super) fn end(&mut self, ticket: u32) -> Option<(Word, Vec<ConnectionId>)> {
+    pub(super) fn end(&mut self, ticket: u32) -> Option<(FourLetterCommand, Vec<ConnectionId>)> {
         self.begun.remove(&ticket)
     }
 
@@ -109,33 +109,40 @@ mod tests {
     #[test]
     fn clients_that_ask_during_a_running_command_share_the_next_response() {
         let mut askers = Askers::default();
-        assert_eq!(askers.begin(Word::Stat), None, "no client is waiting");
-        assert!(askers.add(Word::Stat, asker(0)));
-        let first = askers.begin(Word::Stat).expect("a client is waiting");
+        assert_eq!(askers.begin(FourLetterCommand::Stat), None, "no client is waiting");
+        assert!(askers.add(FourLetterCommand::Stat, asker(0)));
+        let first = askers.begin(FourLetterCommand::Stat).expect("a client is waiting");
         for slot in 1..=50 {
-            assert!(askers.add(Word::Stat, asker(slot)));
-            assert_eq!(askers.begin(Word::Stat), None, "a command runs only once at a time");
+            assert!(askers.add(FourLetterCommand::Stat, asker(slot)));
+            assert_eq!(askers.begin(FourLetterCommand::Stat), None, "a command runs only once at a time");
         }
-        assert!(askers.add(Word::Cons, asker(51)));
-        let other = askers.begin(Word::Cons).expect("a different command can start");
+        assert!(askers.add(FourLetterCommand::Cons, asker(51)));
+        let other = askers.begin(FourLetterCommand::Cons).expect("a different command can start");
         askers.forget(asker(0));
         askers.forget(asker(7));
-        assert_eq!(askers.word(first), Some(Word::Stat), "the command keeps running after its client has left");
-        assert_eq!(askers.end(first), Some((Word::Stat, Vec::new())));
-        let second = askers.begin(Word::Stat).expect("many clients are waiting");
+        assert_eq!(
+            askers.command(first),
+            Some(FourLetterCommand::Stat),
+            "the command keeps running after its client has left"
+        );
+        assert_eq!(askers.end(first), Some((FourLetterCommand::Stat, Vec::new())));
+        let second = askers.begin(FourLetterCommand::Stat).expect("many clients are waiting");
         let shared: Vec<_> = (1..=50).filter(|slot| *slot != 7).map(asker).collect();
-        assert_eq!(askers.end(second), Some((Word::Stat, shared)));
-        assert_eq!(askers.end(other), Some((Word::Cons, vec![asker(51)])));
-        assert_eq!((askers.end(other), askers.word(other), askers.begin(Word::Stat)), (None, None, None));
+        assert_eq!(askers.end(second), Some((FourLetterCommand::Stat, shared)));
+        assert_eq!(askers.end(other), Some((FourLetterCommand::Cons, vec![asker(51)])));
+        assert_eq!(
+            (askers.end(other), askers.command(other), askers.begin(FourLetterCommand::Stat)),
+            (None, None, None)
+        );
     }
 
     #[test]
     fn clients_beyond_the_waiting_limit_are_rejected() {
         let mut askers = Askers::default();
-        assert!((0..ASKERS_MAX as u32).all(|slot| askers.add(Word::Dump, asker(slot))));
-        assert!(askers.begin(Word::Dump).is_some());
-        assert!(!askers.add(Word::Dump, asker(1000)));
+        assert!((0..ASKERS_MAX as u32).all(|slot| askers.add(FourLetterCommand::Dump, asker(slot))));
+        assert!(askers.begin(FourLetterCommand::Dump).is_some());
+        assert!(!askers.add(FourLetterCommand::Dump, asker(1000)));
         askers.forget(asker(3));
-        assert!(askers.add(Word::Dump, asker(1000)));
+        assert!(askers.add(FourLetterCommand::Dump, asker(1000)));
     }
 }

@@ -80,7 +80,7 @@ pub(super) enum Stage {
     /// Waiting for a handshake or a four-letter command.
     New,
     /// A four-letter command is running. Nothing more is read.
-    Word,
+    FourLetter,
     /// The replica is processing the handshake. Nothing is read until it responds.
     Connecting,
     /// The session is established.
@@ -299,7 +299,7 @@ impl Connection {
             // Stay paused until the queue is empty. The task that reads the socket then resumes and closes the
             // connection.
             Stage::Finishing => !self.queue.is_empty(),
-            Stage::Word | Stage::Connecting | Stage::Ending => true,
+            Stage::FourLetter | Stage::Connecting | Stage::Ending => true,
         }
     }
 

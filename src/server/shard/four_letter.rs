@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use crate::admin::status::{ConnectionSession, ConnectionStatus, MonitorStatus, ServerStatus, Status};
-use crate::admin::{self, Word};
+use crate::admin::{self, FourLetterCommand};
 use crate::ids::{ServerId, SessionId};
 use crate::replica::message::{Ask, ConnectionId, Gathered, Part, Question, ShardItem};
 use crate::rt::executor::{spawn_local, yield_now};
@@ -31,28 +31,28 @@ use super::{Shard, SharedCounts, State, ToShardInbox};
 const LISTING_COPIES: usize = 4;
 
 /// Whether the command's output must be built on a helper thread.
-fn takes_long(word: Word) -> bool {
-    let needs = admin::needs(word);
+fn takes_long(command: FourLetterCommand) -> bool {
+    let needs = admin::needs(command);
     needs.memory || needs.dir_bytes || needs.monitor || needs.connections || needs.sessions || needs.watches
 }
 
 /// The data that a command needs from the replica and all shards.
-fn question(word: Word) -> Option<Question> {
-    match word {
-        Word::Ruok
-        | Word::Isro
-        | Word::Gtmk
-        | Word::Stmk
-        | Word::Envi
-        | Word::Conf
-        | Word::Dirs
-        | Word::TelnetClose => None,
-        Word::Srvr | Word::Mntr | Word::Hash => Some(Question::Stats),
-        Word::Stat | Word::Cons => Some(Question::Connections),
-        Word::Dump => Some(Question::Sessions),
-        Word::Wchs | Word::Wchc | Word::Wchp => Some(Question::Watches),
-        Word::Srst => Some(Question::ResetStats),
-        Word::Crst => Some(Question::ResetConnections),
+fn question(command: FourLetterCommand) -> Option<Question> {
+    match command {
+        FourLetterCommand::Ruok
+        | FourLetterCommand::Isro
+        | FourLetterCommand::Gtmk
+        | FourLetterCommand::Stmk
+        | FourLetterCommand::Envi
+        | FourLetterCommand::Conf
+        | FourLetterCommand::Dirs
+        | FourLetterCommand::TelnetClose => None,
+        FourLetterCommand::Srvr | FourLetterCommand::Mntr | FourLetterCommand::Hash => Some(Question::Stats),
+        FourLetterCommand::Stat | FourLetterCommand::Cons => Some(Question::Connections),
+        FourLetterCommand::Dump => Some(Question::Sessions),
+        FourLetterCommand::Wchs | FourLetterCommand::Wchc | FourLetterCommand::Wchp => Some(Question::Watches),
+        FourLetterCommand::Srst => Some(Question::ResetStats),
+        FourLetterCommand::Crst => Some(Question::ResetConnections),
     }
 }
 
@@ -60,11 +60,11 @@ impl Shard {
     /// Sends a four-letter command's output to every connection that waits for it. Yields after each connection,
     /// because the output may be long.
     pub(super) fn tell_askers(self: &Rc<Self>, ticket: u32, text: String) {
-        let askers = self.state.borrow_mut().end_word(self, ticket);
+        let askers = self.state.borrow_mut().end_command(self, ticket);
         let shard = self.clone();
         spawn_local(async move {
             for asker in askers {
-                shard.state.borrow_mut().say_to(asker, &text);
+                shard.state.borrow_mut().reply_to(asker, &text);
                 shard.clone().end_turn();
                 yield_now().await;
             }
@@ -84,66 +84,66 @@ impl Shard {
 
 impl State {
     /// Handles a four-letter command from the connection in `slot`.
-    pub(super) fn word(&mut self, shard: &Shard, slot: u32, word: Word, argument: &[u8]) {
+    pub(super) fn handle_four_letter(&mut self, shard: &Shard, slot: u32, command: FourLetterCommand, argument: &[u8]) {
         self.stats.packets_received += 1;
-        if !shard.options.words.allows(word) {
-            self.say(slot, &admin::answer_not_allowed(word));
+        if !shard.options.whitelist.allows(command) {
+            self.reply_and_close(slot, &admin::answer_not_allowed(command));
             return;
         }
-        if word == Word::Stmk
+        if command == FourLetterCommand::Stmk
             && let Ok(mask) = argument.try_into()
         {
             shard.shared.trace_mask.store(i64::from_be_bytes(mask), Ordering::Relaxed);
         }
-        if let Some(text) = self.answer_at_once(shard, word) {
-            self.say(slot, &text);
+        if let Some(text) = self.answer_at_once(shard, command) {
+            self.reply_and_close(slot, &text);
             return;
         }
         let connection = self.connections.get_mut(slot).expect("the connection being read exists");
-        if !self.askers.add(word, connection.id) {
-            self.say(slot, "");
+        if !self.askers.add(command, connection.id) {
+            self.reply_and_close(slot, "");
             return;
         }
-        connection.stage = Stage::Word;
-        self.begin_word(shard, word);
+        connection.stage = Stage::FourLetter;
+        self.begin_command(shard, command);
     }
 
     /// Returns the command's output if this shard can produce it immediately. Returns `None` if the command needs data
     /// from the replica or from files.
-    fn answer_at_once(&self, shard: &Shard, word: Word) -> Option<String> {
-        let status = || self.status_of_one(shard, word);
-        match word {
-            Word::Envi => None,
-            _ if !self.serves(&shard.options) => Some(admin::answer_not_serving(word, &status())),
-            _ if question(word).is_none() && !takes_long(word) => Some(admin::answer(word, &status())),
+    fn answer_at_once(&self, shard: &Shard, command: FourLetterCommand) -> Option<String> {
+        let status = || self.status_of_one(shard, command);
+        match command {
+            FourLetterCommand::Envi => None,
+            _ if !self.serves(&shard.options) => Some(admin::answer_not_serving(command, &status())),
+            _ if question(command).is_none() && !takes_long(command) => Some(admin::answer(command, &status())),
             _ => None,
         }
     }
 
-    /// Starts executing the command `word` for the connections that wait for its output. Does nothing if no connection
+    /// Starts executing `command` for the connections that wait for its output. Does nothing if no connection
     /// waits, or if the command is already running.
-    fn begin_word(&mut self, shard: &Shard, word: Word) {
-        let Some(ticket) = self.askers.begin(word) else { return };
+    fn begin_command(&mut self, shard: &Shard, command: FourLetterCommand) {
+        let Some(ticket) = self.askers.begin(command) else { return };
         // The server may have stopped serving while these connections waited.
-        if let Some(text) = self.answer_at_once(shard, word) {
-            self.say_to_all(shard, ticket, &text);
+        if let Some(text) = self.answer_at_once(shard, command) {
+            self.reply_to_all(shard, ticket, &text);
             return;
         }
-        self.gather(shard, word, ticket);
+        self.gather(shard, command, ticket);
     }
 
     /// Completes one run of a four-letter command and returns the connections that wait for its output. If the command
     /// was requested again during that run, starts the next run.
-    fn end_word(&mut self, shard: &Shard, ticket: u32) -> Vec<ConnectionId> {
-        let Some((word, askers)) = self.askers.end(ticket) else { return Vec::new() };
-        self.begin_word(shard, word);
+    fn end_command(&mut self, shard: &Shard, ticket: u32) -> Vec<ConnectionId> {
+        let Some((command, askers)) = self.askers.end(ticket) else { return Vec::new() };
+        self.begin_command(shard, command);
         askers
     }
 
     /// Completes one run of a four-letter command, identified by `ticket`. Sends the command's short output, `text`, to
     /// every connection that waits for this run.
-    fn say_to_all(&mut self, shard: &Shard, ticket: u32, text: &str) {
-        self.end_word(shard, ticket).into_iter().for_each(|asker| self.say_to(asker, text));
+    fn reply_to_all(&mut self, shard: &Shard, ticket: u32, text: &str) {
+        self.end_command(shard, ticket).into_iter().for_each(|asker| self.reply_to(asker, text));
     }
 
     /// Copies the next portion of the shard's watches into `watched`, and returns whether more remain.
@@ -182,16 +182,16 @@ impl State {
     }
 
     /// Builds the output of a four-letter command or an HTTP query, once all its data has been gathered.
-    pub(super) fn answer_word(&mut self, shard: &Shard, ticket: u32, gathered: Option<Arc<Gathered>>) {
-        if let Some((word, reply)) = self.askers.end_inspection(ticket) {
+    pub(super) fn answer_command(&mut self, shard: &Shard, ticket: u32, gathered: Option<Arc<Gathered>>) {
+        if let Some((command, reply)) = self.askers.end_inspection(ticket) {
             // Ignore a failed send: it only means that the query has timed out.
-            let _ = reply.send(self.gathering(shard, word, gathered));
+            let _ = reply.send(self.gathering(shard, command, gathered));
             return;
         }
-        let Some(word) = self.askers.word(ticket) else { return };
-        let gathering = self.gathering(shard, word, gathered);
-        if !takes_long(word) {
-            self.say_to_all(shard, ticket, &gathering.into_text());
+        let Some(command) = self.askers.command(ticket) else { return };
+        let gathering = self.gathering(shard, command, gathered);
+        if !takes_long(command) {
+            self.reply_to_all(shard, ticket, &gathering.into_text());
             return;
         }
         let inbox = self.inbox.clone();
@@ -202,31 +202,31 @@ impl State {
         if let Err(error) = started {
             tracing::warn!(
                 target: "client",
-                %error, command = word.name(), "could not start a thread for a four-letter command, closing connection"
+                %error, command = command.name(), "could not start a thread for a four-letter command, closing connection"
             );
-            self.say_to_all(shard, ticket, "");
+            self.reply_to_all(shard, ticket, "");
         }
     }
 
-    /// Starts collecting the data for the command `word` on behalf of the HTTP interfaces. The result is sent to
+    /// Starts collecting the data for `command` on behalf of the HTTP interfaces. The result is sent to
     /// `reply`.
-    pub(super) fn inspect(&mut self, shard: &Shard, word: Word, reply: oneshot::Sender<Gathering>) {
-        let ticket = self.askers.begin_inspection(word, reply);
-        self.gather(shard, word, ticket);
+    pub(super) fn inspect(&mut self, shard: &Shard, command: FourLetterCommand, reply: oneshot::Sender<Gathering>) {
+        let ticket = self.askers.begin_inspection(command, reply);
+        self.gather(shard, command, ticket);
     }
 
     /// Asks the replica and the other shards for their reports, if the command needs them.
-    fn gather(&mut self, shard: &Shard, word: Word, ticket: u32) {
-        match question(word) {
+    fn gather(&mut self, shard: &Shard, command: FourLetterCommand, ticket: u32) {
+        match question(command) {
             Some(question) => self.outgoing.items.push(ShardItem::Ask(Ask { shard: shard.number, ticket, question })),
-            None => self.answer_word(shard, ticket, None),
+            None => self.answer_command(shard, ticket, None),
         }
     }
 
-    fn gathering(&self, shard: &Shard, word: Word, gathered: Option<Arc<Gathered>>) -> Gathering {
+    fn gathering(&self, shard: &Shard, command: FourLetterCommand, gathered: Option<Arc<Gathered>>) -> Gathering {
         Gathering {
-            word,
-            status: self.status_of_one(shard, word),
+            command,
+            status: self.status_of_one(shard, command),
             version: self.version.clone(),
             standing: self.standing,
             is_serving: self.serves(&shard.options),
@@ -242,7 +242,7 @@ impl State {
     }
 
     /// Builds a status from only the information that is available on this shard.
-    fn status_of_one(&self, shard: &Shard, word: Word) -> Status {
+    fn status_of_one(&self, shard: &Shard, command: FourLetterCommand) -> Status {
         let (about, shared) = (&shard.options.about, &shard.shared);
         let mut status = Status {
             server: ServerStatus {
@@ -260,7 +260,7 @@ impl State {
             trace_mask: shared.trace_mask.load(Ordering::Relaxed),
             ..Status::default()
         };
-        if admin::needs(word).monitor {
+        if admin::needs(command).monitor {
             status.monitor = MonitorStatus {
                 ephemerals: self.version.ephemeral_count() as u64,
                 approximate_data_bytes: self.version.approximate_data_size(),
@@ -273,7 +273,7 @@ impl State {
     }
 
     /// Sends `text`, then closes the connection.
-    fn say(&mut self, slot: u32, text: &str) {
+    fn reply_and_close(&mut self, slot: u32, text: &str) {
         if let Some(connection) = self.connections.get_mut(slot) {
             connection.out.extend_from_slice(text.as_bytes());
             connection.stage = Stage::Ending;
@@ -283,9 +283,9 @@ impl State {
     }
 
     /// Sends `text`, then closes the connection. Does nothing if the connection no longer exists.
-    fn say_to(&mut self, id: ConnectionId, text: &str) {
+    fn reply_to(&mut self, id: ConnectionId, text: &str) {
         if self.connection(id).is_some() {
-            self.say(id.slot, text);
+            self.reply_and_close(id.slot, text);
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::admin::status::{
     ConnectionStatus, EnsembleStatus, LeaderStatus, MemoryStatus, Mode, ObserverStatus, PacketCounts, ResponseBytes,
     SessionStatus, Status,
 };
-use crate::admin::{self, Word};
+use crate::admin::{self, FourLetterCommand};
 use crate::ids::Zxid;
 use crate::replica::message::{EnsembleReport, Gathered, LearnerReport, ReplicaReport, Standing};
 use crate::rt::{clock, process};
@@ -34,7 +34,7 @@ pub(super) struct ShardPart {
 /// The reports for one command, not yet merged. Merging can be slow, so this struct is designed to be sent to another
 /// thread and merged there.
 pub struct Gathering {
-    pub(super) word: Word,
+    pub(super) command: FourLetterCommand,
     /// The status data that this shard can provide without asking other threads.
     pub(super) status: Status,
     pub(super) version: Version,
@@ -93,13 +93,13 @@ impl Gathering {
 
     /// The output of the four-letter command. This may block, like [`Gathering::finish`].
     pub(super) fn into_text(self) -> String {
-        admin::answer(self.word, &self.finish().status)
+        admin::answer(self.command, &self.finish().status)
     }
 
     /// Adds the metrics of the HTTP interfaces to `mntr`. `srst` does not reset these metrics, because Prometheus's
     /// counters must not decrease.
     fn add_http_figures(&mut self) {
-        if let Some(figures) = self.http_figures.as_ref().filter(|_| self.word == Word::Mntr) {
+        if let Some(figures) = self.http_figures.as_ref().filter(|_| self.command == FourLetterCommand::Mntr) {
             self.status.monitor.figures.merge(&figures.lock().unwrap_or_else(PoisonError::into_inner));
         }
     }
@@ -107,7 +107,7 @@ impl Gathering {
     /// Reads the status values that need file access: memory use, directory sizes and open files. Reads only those that
     /// the command needs.
     fn read_files(&mut self) {
-        let needs = admin::needs(self.word);
+        let needs = admin::needs(self.command);
         let memory = |(resident, most): (u64, u64)| MemoryStatus {
             free_mb: most.saturating_sub(resident) >> 20,
             max_mb: most >> 20,
@@ -127,7 +127,7 @@ impl Gathering {
 
     /// Merges the reports of the replica and all shards.
     fn add(&mut self, gathered: &Gathered) {
-        let (word, status) = (self.word, &mut self.status);
+        let (command, status) = (self.command, &mut self.status);
         let mut stats = ShardStats::default();
         for part in parts::<ShardPart>(gathered) {
             status.server.latency.merge(&part.stats.operations.tally());
@@ -146,7 +146,7 @@ impl Gathering {
         }
         status.server.packets_received = stats.packets_received;
         status.server.packets_sent = stats.packets_sent;
-        if word == Word::Mntr {
+        if command == FourLetterCommand::Mntr {
             status.monitor.set_recorded(recorded(gathered));
             status.monitor.before_reset = gathered.parts.iter().find_map(|part| part.0.clone().downcast().ok());
             status.monitor.keyed.quotas = keyed::quotas(&self.version);
@@ -175,7 +175,7 @@ impl Gathering {
             }
             status.ensemble = Some(ensemble_status(ensemble, &gathered.replica, self.since));
         }
-        if word == Word::Dump {
+        if command == FourLetterCommand::Dump {
             self.status.sessions = self.session_status(gathered);
         }
     }

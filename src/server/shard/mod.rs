@@ -64,7 +64,7 @@ use std::time::Duration;
 
 use tokio::sync::{Semaphore, oneshot};
 
-use crate::admin::Word;
+use crate::admin::FourLetterCommand;
 use crate::admin::figures::Counter;
 use crate::admin::figures::Figures;
 use crate::admin::status::TRACE_MASK_DEFAULT;
@@ -138,7 +138,7 @@ pub(super) enum ToShardInbox {
     /// the command.
     Text(u32, String),
     /// A query of the HTTP interfaces, and the channel for its result.
-    Inspect(Word, oneshot::Sender<Gathering>),
+    Inspect(FourLetterCommand, oneshot::Sender<Gathering>),
 }
 
 /// State shared by all shards and the acceptor. The counters use relaxed ordering, because they only enforce limits and
@@ -351,7 +351,7 @@ impl Shard {
                 ToShardInbox::Replica(message) => self.hear(message),
                 ToShardInbox::LeaseRenewed => self.lease_renewed(clock::now()),
                 ToShardInbox::Text(ticket, text) => self.tell_askers(ticket, text),
-                ToShardInbox::Inspect(word, reply) => self.state.borrow_mut().inspect(self, word, reply),
+                ToShardInbox::Inspect(command, reply) => self.state.borrow_mut().inspect(self, command, reply),
             }
         }
         self.inbox.borrow_mut().messages = messages;
@@ -420,7 +420,7 @@ impl Shard {
                 spawn_local(self.clone().tell_watches(ask));
             }
             ToShard::Tell(ask) => state.send_part(&self.options, ask, WatchList::default()),
-            ToShard::Answer(ask, gathered) => state.answer_word(self, ask.ticket, Some(gathered)),
+            ToShard::Answer(ask, gathered) => state.answer_command(self, ask.ticket, Some(gathered)),
             ToShard::Standing(standing, version) => {
                 state.stand(standing, version);
                 state.waiting_for_version.drain(..).for_each(Waker::wake);
@@ -724,7 +724,7 @@ impl State {
         // responses is harmless, because their connections are closed below.
         self.postponed = None;
         for (_, connection) in self.connections.iter_mut() {
-            if connection.stage != Stage::Word {
+            if connection.stage != Stage::FourLetter {
                 connection.give_up();
             }
         }

@@ -16,7 +16,7 @@ use crate::wire::request::AuthRequest;
 use crate::wire::response::put_header_reply;
 
 use crate::admin::figures::Counter;
-use crate::admin::four_letter::{STMK_ARGUMENT_LEN, Word};
+use crate::admin::four_letter::{FourLetterCommand, STMK_ARGUMENT_LEN};
 use crate::admin::status::ResponseBytes;
 use crate::ids::Zxid;
 use crate::latency;
@@ -61,11 +61,11 @@ impl Shard {
             let rest = &bytes[taken..];
             let Some(head) = rest.first_chunk::<LEN>() else { break Flow::Read };
             if connection.stage == Stage::New
-                && let Some(word) = Word::parse(*head)
+                && let Some(command) = FourLetterCommand::parse(*head)
             {
-                let Some(argument) = argument_of(word, &rest[LEN..]) else { break Flow::Read };
+                let Some(argument) = argument_of(command, &rest[LEN..]) else { break Flow::Read };
                 taken += LEN + argument.len();
-                state.word(self, slot, word, argument);
+                state.handle_four_letter(self, slot, command, argument);
                 continue;
             }
             let len = i32::from_be_bytes(*head);
@@ -152,8 +152,8 @@ impl Shard {
 
 /// Returns the argument of a four-letter command, or `None` if it has not arrived completely. Only `stmk` takes an
 /// argument. For all other commands, the result is an empty slice.
-fn argument_of(word: Word, rest: &[u8]) -> Option<&[u8]> {
-    rest.get(..if word == Word::Stmk { STMK_ARGUMENT_LEN } else { 0 })
+fn argument_of(command: FourLetterCommand, rest: &[u8]) -> Option<&[u8]> {
+    rest.get(..if command == FourLetterCommand::Stmk { STMK_ARGUMENT_LEN } else { 0 })
 }
 
 /// Returns `Pause` or `Close` if the connection's next request must not be handled now, and `None` otherwise.

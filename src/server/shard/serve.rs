@@ -133,7 +133,7 @@ impl Shard {
         let state = &mut *self.state.borrow_mut();
         let Some(connection) = state.connections.get_mut(slot) else { return };
         let is_close = |queued: &Queued| matches!(queued, Queued::Write { op: OpCode::CLOSE_SESSION, .. });
-        if !matches!(connection.stage, Stage::Ending | Stage::Word) && !connection.queue().iter().any(is_close) {
+        if !matches!(connection.stage, Stage::Ending | Stage::FourLetter) && !connection.queue().iter().any(is_close) {
             state.stats.figures.add(Counter::ConnectionsDropped, 1);
         }
     }
