@@ -141,7 +141,7 @@ impl Versioned {
         if self.alive.len() == VERSIONS_ALIVE {
             self.alive.pop_front();
         }
-        self.alive.push_back(self.heap.cut());
+        self.alive.push_back(self.heap.freeze());
         self.heap.reclaim();
     }
 }

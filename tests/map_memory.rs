@@ -72,7 +72,7 @@ fn edit_with_versions_alive(pins_go_first: bool) {
             map.insert(&mut heap, File { path: path.as_str().into(), data: vec![0; 100].into() });
         }
         if step % 10 == 0 {
-            pins.push_back(heap.cut());
+            pins.push_back(heap.freeze());
             // Drop pins from the middle, so that the oldest ones live long, as a snapshot's pin would.
             if pins.len() > 20 {
                 let keep = pins.len() / 2;

@@ -238,7 +238,7 @@ impl Tree {
     /// pause when a finished snapshot releases very many nodes at once.
     pub fn create_version(&mut self) -> Version {
         let view = self.head.share();
-        let version = Version::new(view, self.heap.cut());
+        let version = Version::new(view, self.heap.freeze());
         let retired = self.heap.stats().retired_nodes.saturating_sub(self.retired_before);
         self.heap.reclaim_some(RECLAIM_MIN + 2 * retired);
         self.retired_before = self.heap.stats().retired_nodes;

@@ -203,7 +203,7 @@ impl Core {
     /// function ends the current segment if that segment holds the previous write.
     pub(crate) fn begin_write(&mut self, connection: ConnectionId, after_read: bool) {
         if after_read && self.open.segment_has_write_of(connection) {
-            let version = self.cut_segment_version();
+            let version = self.freeze_segment_version();
             self.open.end_segment(version);
         }
         self.open.note_write_of(connection);
@@ -211,7 +211,7 @@ impl Core {
 
     /// Returns the tree version with which to end the batch's open segment. If the segment has transactions, this
     /// creates a new version. Otherwise the tree has not changed, so the previous version is reused.
-    fn cut_segment_version(&mut self) -> Version {
+    fn freeze_segment_version(&mut self) -> Version {
         if self.open.segment_has_transactions() {
             return self.pipeline.create_version();
         }
@@ -223,7 +223,7 @@ impl Core {
 impl Core {
     /// Closes the open batch, hands its records to the log, and queues it until it can be published.
     pub(crate) fn launch(&mut self, launch: Launch) {
-        let version = self.cut_segment_version();
+        let version = self.freeze_segment_version();
         let newest = version.zxid();
         let (batch, log) = self.open.seal(version);
         self.meter.record_launched(self.now.instant, &batch);
@@ -243,7 +243,7 @@ impl Core {
 
     /// Hands the open batch's records to the log, and drops the batch's responses.
     pub(crate) fn append_unanswered(&mut self) {
-        let version = self.cut_segment_version();
+        let version = self.freeze_segment_version();
         if let (batch, Some(log)) = self.open.seal(version) {
             self.append(log, batch.records);
         }

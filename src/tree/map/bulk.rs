@@ -31,7 +31,7 @@ unsafe impl<E: Entry> Sync for Leaves<E> {}
 
 impl<E: Entry> Leaves<E> {
     /// Creates an empty collection of leaves, from which maps can be built. [`Leaves::finish`] later moves those maps
-    /// to a destination heap, whose hash seed must be `heap_seed`. Do not freeze a version of that heap (`Heap::cut`)
+    /// to a destination heap, whose hash seed must be `heap_seed`. Do not freeze a version of that heap (`Heap::freeze`)
     /// until all the maps have moved there.
     pub fn new(heap_seed: u64) -> Self {
         Self { heap: Heap::new(heap_seed), leaves: Vec::new(), entries: PhantomData }
@@ -79,7 +79,7 @@ impl<E: Entry> Leaves<E> {
     /// If two entries have the same key. The error holds a copy of one of these entries.
     ///
     /// # Panics
-    /// If `heap` has a different seed, or if `Heap::cut` has already been called on it.
+    /// If `heap` has a different seed, or if `Heap::freeze` has already been called on it.
     pub fn into_map(mut self, heap: &mut Heap) -> Result<Map<E>, Box<E>> {
         self.leaves.sort_unstable_by_key(|&(rank, _)| rank);
         for equal in self.leaves.chunk_by(|(one, _), (other, _)| one == other) {
@@ -124,7 +124,7 @@ impl<E: Entry> Leaves<E> {
     /// of these maps must use `heap`. Entries that were not put into any map are dropped.
     ///
     /// # Panics
-    /// If `heap` has a different seed, or if `Heap::cut` has already been called on it.
+    /// If `heap` has a different seed, or if `Heap::freeze` has already been called on it.
     pub fn finish(mut self, heap: &mut Heap) {
         self.drop_leaves();
         heap.absorb(std::mem::replace(&mut self.heap, Heap::new(heap.seed())));

@@ -1,7 +1,7 @@
 //! Tracks the tree versions that readers still use, and frees replaced nodes when none of these versions needs them.
 //!
 //! The heap belongs to the writer. To make a version available to readers, the writer freezes it and starts the next
-//! one. This is called *cutting* the version. A reader holds a reference to such a frozen version, called a *pin*. A
+//! one. A reader holds a reference to such a frozen version, called a *pin*. A
 //! version is *live* as long as it has a pin.
 //!
 //! Each node is *created* in some version `c`. It is *retired* in a later version `r`, when an edit replaces or removes
@@ -65,7 +65,7 @@ const FIRST_VERSION: u64 = 1;
 pub struct Pin(Arc<Pinned>);
 
 impl Pin {
-    /// The version's number. Each call to `Heap::cut` starts a version with the next number.
+    /// The version's number. Each call to `Heap::freeze` starts a version with the next number.
     pub fn version(&self) -> u64 {
         self.0.version
     }
@@ -241,7 +241,7 @@ impl Heap {
     /// Freezes the current version, and returns a pin that keeps it alive. The version's nodes stay unchanged until the
     /// pin and all its clones are dropped. Later edits belong to a new version, and copy a frozen node before they
     /// change it.
-    pub fn cut(&mut self) -> Pin {
+    pub fn freeze(&mut self) -> Pin {
         let (given_up, graveyard) = (AtomicU8::new(Part::FIRST.0), Arc::clone(&self.graveyard));
         let pin = Pin(Arc::new(Pinned { version: self.current, given_up, graveyard }));
         let bag = self.spare_bags.pop().unwrap_or_default();
@@ -346,12 +346,15 @@ impl Heap {
     /// Takes ownership of another heap's nodes, for maps that were built separately.
     ///
     /// # Panics
-    /// If the hash seeds differ. Also if either heap has already ended a version with `Heap::cut`, because their
+    /// If the hash seeds differ. Also if either heap has already ended a version with `Heap::freeze`, because their
     /// version numbers would then not be comparable.
     pub(super) fn absorb(&mut self, mut other: Self) {
         assert!(self.seed == other.seed, "the other heap's maps hash with another seed");
-        let is_uncut = |heap: &Self| heap.versions.is_empty() && heap.current == FIRST_VERSION;
-        assert!(is_uncut(self) && is_uncut(&other), "one of the heaps has already cut a version");
+        let has_no_frozen_version = |heap: &Self| heap.versions.is_empty() && heap.current == FIRST_VERSION;
+        assert!(
+            has_no_frozen_version(self) && has_no_frozen_version(&other),
+            "one of the heaps has already frozen a version"
+        );
         self.pool.absorb(mem::replace(&mut other.pool, Pool::new()));
         let HeapStats { nodes, bytes, .. } = mem::take(&mut other.stats);
         self.stats.nodes += nodes;

@@ -29,7 +29,7 @@
 //!
 //! **Rules that the tree must follow** (the compiler does not check them):
 //! - Use a version's handle (`Map::share`) only while holding a [`Pin`] of that version.
-//! - After taking a handle for a new version with `Map::share`, call [`Heap::cut`] before the next edit.
+//! - After taking a handle for a new version with `Map::share`, call [`Heap::freeze`] before the next edit.
 //! - Always edit a map with the same heap.
 //! - After you release parts of a version with [`Pin::give_up`], never read those parts again.
 //! - Within a version a map has one owner: if an entry is cloned with its nested maps, only one copy may remain.

@@ -14,7 +14,7 @@
 //! ```
 //!
 //! Every node begins with the number of the version that created it. The writer may modify the nodes of the current
-//! version in place. Once `Heap::cut` ends that version, its nodes are immutable.
+//! version in place. Once `Heap::freeze` ends that version, its nodes are immutable.
 //!
 //! To change an immutable node, the writer copies the node and its ancestors into the current version. So a parent is
 //! never older than its child.

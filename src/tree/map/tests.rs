@@ -303,8 +303,8 @@ impl<const HASH: u8> World<HASH> {
         }
     }
 
-    fn cut(&mut self) {
-        let pin = self.heap.cut();
+    fn freeze(&mut self) {
+        let pin = self.heap.freeze();
         self.held.push(Held { map: self.map.share(), pin, model: self.model.clone() });
     }
 
@@ -365,7 +365,7 @@ fn model_test<const HASH: u8>(seed: u64, rounds: usize, keys: u64) {
             world.edit(keys);
         }
         if world.random.below(3) > 0 {
-            world.cut();
+            world.freeze();
         }
         while world.held.len() > 6 || world.random.below(3) == 0 && !world.held.is_empty() {
             world.drop_one();
@@ -432,12 +432,12 @@ fn a_version_does_not_change_while_the_map_grows_and_shrinks() {
         world.map.insert(&mut world.heap, item(&world.count, &format!("/{i}"), i));
         world.model.insert(format!("/{i}"), (i, BTreeSet::new()));
     }
-    world.cut();
+    world.freeze();
     for i in 0..n {
         assert!(world.map.remove(&mut world.heap, &format!("/{i}")));
         world.model.remove(&format!("/{i}"));
         if i % 100 == 0 {
-            drop(world.heap.cut());
+            drop(world.heap.freeze());
             world.heap.reclaim();
         }
         if i % (n / 8) == 1 || i + 40 > n {
@@ -460,7 +460,7 @@ fn edits_within_a_version_copy_each_node_once() {
         world.map.insert(&mut world.heap, item(&world.count, &format!("/{i}"), i));
         world.model.insert(format!("/{i}"), (i, BTreeSet::new()));
     }
-    world.cut();
+    world.freeze();
     let set = |world: &mut World<GOOD>, value: u64| {
         let entry = world.map.get_mut(&mut world.heap, "/77").unwrap();
         (entry.value, entry.check) = (value, checksum("/77", value));
@@ -485,14 +485,14 @@ fn an_old_version_does_not_retain_nodes_of_later_versions() {
         world.map.insert(&mut world.heap, item(&world.count, &format!("/{i}"), i));
         world.model.insert(format!("/{i}"), (i, BTreeSet::new()));
     }
-    world.cut();
+    world.freeze();
     let alone = world.heap.stats();
     for round in 0..20_000u64 {
         let path = format!("/{}", round % 500);
         let entry = world.map.get_mut(&mut world.heap, &path).unwrap();
         (entry.value, entry.check) = (round, checksum(&path, round));
         world.model.get_mut(&path).unwrap().0 = round;
-        drop(world.heap.cut());
+        drop(world.heap.freeze());
         world.heap.reclaim();
         let stats = world.heap.stats();
         assert!(stats.nodes <= 2 * alone.nodes, "{stats:?}");
@@ -553,7 +553,7 @@ fn reclaim_in_small_steps_frees_all_retired_nodes() {
     for i in 0..1_000u64 {
         world.map.insert(&mut world.heap, item(&world.count, &format!("/{i}"), i));
     }
-    let pin = world.heap.cut();
+    let pin = world.heap.freeze();
     world.map.clear(&mut world.heap);
     drop(pin);
     let retired = world.heap.stats().retired_nodes;
@@ -574,12 +574,12 @@ fn pins_outlive_the_writer() {
         for i in 0..3_000 {
             world.edit(400);
             if i % 500 == 0 {
-                world.cut();
+                world.freeze();
             }
         }
         let World { mut heap, mut map, held, count, model, .. } = world;
         let seed = heap.seed();
-        let last = Held { map: map.share(), pin: heap.cut(), model };
+        let last = Held { map: map.share(), pin: heap.freeze(), model };
         map.clear(&mut heap);
         drop(heap);
         let readers = move || {
@@ -608,7 +608,7 @@ fn dropping_the_heap_frees_unpinned_entries() {
     for _ in 0..500 {
         world.edit(50);
     }
-    world.cut();
+    world.freeze();
     for _ in 0..500 {
         world.edit(50);
     }
@@ -639,7 +639,7 @@ fn rewind_twice_with_newer_versions_still_read() {
     let edit = |world: &mut World<GOOD>| (0..200).for_each(|_| world.edit(100));
     for _ in 0..6 {
         edit(&mut world);
-        world.cut();
+        world.freeze();
     }
     edit(&mut world);
     // Keep a reader on versions 5 and 6. The rewinds below must not change what that reader sees.
@@ -651,7 +651,7 @@ fn rewind_twice_with_newer_versions_still_read() {
     world.check();
     for _ in 0..2 {
         edit(&mut world);
-        world.cut();
+        world.freeze();
     }
     edit(&mut world);
     world.rewind(1, true);
@@ -671,8 +671,8 @@ fn rewind_twice_with_newer_versions_still_read() {
 #[should_panic(expected = "which a rewind abandoned")]
 fn rewind_to_an_abandoned_version_is_refused() {
     let mut heap = Heap::new(0);
-    let first = heap.cut();
-    let second = heap.cut();
+    let first = heap.freeze();
+    let second = heap.freeze();
     heap.rewind(&first);
     heap.rewind(&second);
 }
@@ -680,7 +680,7 @@ fn rewind_to_an_abandoned_version_is_refused() {
 #[test]
 #[should_panic(expected = "of another heap")]
 fn rewind_to_a_version_of_another_heap_is_refused() {
-    let pin = Heap::new(0).cut();
+    let pin = Heap::new(0).freeze();
     Heap::new(0).rewind(&pin);
 }
 
@@ -756,7 +756,7 @@ fn readers_on_other_threads() {
     let seed = heap.seed();
     let mut map = Map::<Item<GOOD>>::new();
     let mut random = Random::new(11);
-    let newest = Arc::new(Mutex::new((map.share(), heap.cut(), 0)));
+    let newest = Arc::new(Mutex::new((map.share(), heap.freeze(), 0)));
     let done = Arc::new(AtomicBool::new(false));
     let readers: Vec<_> = (0..READERS as u64)
         .map(|reader| {
@@ -794,7 +794,7 @@ fn readers_on_other_threads() {
                 }
             }
         }
-        let version = (map.share(), heap.cut(), sum);
+        let version = (map.share(), heap.freeze(), sum);
         *lock_newest(&newest) = version;
     }
     done.store(true, Ordering::Relaxed);
@@ -821,7 +821,7 @@ fn versions_through_a_channel_after_the_writer_has_gone() {
                 let path = format!("/{}", (i * 7 + key) % 60);
                 map.insert(&mut heap, item(&writer_count, &path, i));
             }
-            send.send((map.share(), heap.cut())).unwrap();
+            send.send((map.share(), heap.freeze())).unwrap();
             heap.reclaim();
         }
         map.clear(&mut heap);

@@ -287,7 +287,7 @@ impl Random {
 struct Held {
     version: Version,
     model: Model,
-    cut_at: u64,
+    frozen_at: u64,
     /// Whether the tree has been rewound to a version older than this one.
     is_left_behind: bool,
 }
@@ -338,7 +338,7 @@ fn run(seed: u64, steps: u64) -> u64 {
             held.push(Held {
                 version: tree.create_version(),
                 model: model.clone(),
-                cut_at: step,
+                frozen_at: step,
                 is_left_behind: false,
             });
             if held.len() > 6 {
@@ -348,8 +348,8 @@ fn run(seed: u64, steps: u64) -> u64 {
         if random.below(60) == 0 && !held.is_empty() {
             let to = random.below(held.len() as u64) as usize;
             if !held[to].is_left_behind {
-                let cut_at = held[to].cut_at;
-                held.iter_mut().for_each(|held| held.is_left_behind |= held.cut_at > cut_at);
+                let frozen_at = held[to].frozen_at;
+                held.iter_mut().for_each(|held| held.is_left_behind |= held.frozen_at > frozen_at);
                 tree.rewind(&held[to].version);
                 model = held[to].model.clone();
             }

@@ -482,13 +482,13 @@ fn nodes_retained_by_a_snapshot_are_freed_incrementally() {
     assert!(kept > 6000, "each of 3000 znodes retains a map node and a child list node: {kept}");
     check(&snapshot);
     drop(snapshot);
-    let mut cuts = 0;
+    let mut versions = 0;
     while world.tree.heap_stats().retired_nodes > 0 {
         drop(world.tree.create_version());
-        cuts += 1;
-        assert!(cuts < 100, "reclamation does not finish: {:?}", world.tree.heap_stats());
+        versions += 1;
+        assert!(versions < 100, "reclamation does not finish: {:?}", world.tree.heap_stats());
     }
-    assert!(cuts > 3, "{kept} nodes were freed in {cuts} cuts");
+    assert!(versions > 3, "{kept} nodes were freed in {versions} versions");
     assert!(world.tree.reclaim(usize::MAX));
     check(world.tree.view());
 }

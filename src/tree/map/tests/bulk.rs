@@ -128,7 +128,7 @@ fn bulk_test<const HASH: u8>(seed: u64, keys: u64) {
             for _ in 0..random.below(60) {
                 world.edit(2 * keys + 1);
             }
-            world.cut();
+            world.freeze();
             if world.held.len() > 3 {
                 world.drop_one();
             }
@@ -209,9 +209,9 @@ fn an_entry_is_in_one_map_only() {
 }
 
 #[test]
-#[should_panic(expected = "has already cut a version")]
-fn a_map_is_built_before_the_first_version_is_cut() {
+#[should_panic(expected = "has already frozen a version")]
+fn a_map_is_built_before_the_first_version_is_frozen() {
     let mut heap = Heap::new(5);
-    heap.cut();
+    heap.freeze();
     let _ = Leaves::<Name<GOOD>>::new(5).into_map(&mut heap);
 }

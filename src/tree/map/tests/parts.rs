@@ -46,7 +46,7 @@ fn walk_test<const HASH: u8>(seed: u64, rounds: usize, keys: u64) {
             world.edit(keys);
         }
         if world.random.below(2) == 0 {
-            world.cut();
+            world.freeze();
         }
         if world.random.below(6) == 0 && !world.held.is_empty() && walks.len() < 3 {
             let index = world.random.below(world.held.len() as u64) as usize;
@@ -93,12 +93,12 @@ fn replaced_nodes_are_freed_once_the_walk_has_passed_them() {
         for number in 0..ENTRIES {
             world.map.insert(&mut world.heap, item(&world.count, &format!("/node-{number}"), number));
         }
-        world.heap.cut();
+        world.heap.freeze();
         world.heap.reclaim();
     };
     replace_all(&mut world);
-    world.cut();
-    let mut walk = world.held.pop().expect("a version was just cut");
+    world.freeze();
+    let mut walk = world.held.pop().expect("a version was just frozen");
     walk.model.clear();
     replace_all(&mut world);
     let all = world.heap.stats().retired_nodes;
