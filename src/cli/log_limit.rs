@@ -45,15 +45,15 @@ pub(super) struct LogLimit(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
-    places: Mutex<Places>,
+    sites: Mutex<CallSites>,
     /// Notified when a call site is added.
     changed: Condvar,
 }
 
 /// The call sites that have logged recently.
-type Places = HashMap<Identifier, Place>;
+type CallSites = HashMap<Identifier, CallSite>;
 
-struct Place {
+struct CallSite {
     level: Level,
     /// How many lines this call site has logged about each address or server id. Once a count reaches [`LINES_MAX`],
     /// further lines about that address or id are suppressed. Every count drops by one at the end of each period.
@@ -92,13 +92,13 @@ impl LogLimit {
         self.end_period().iter().for_each(Summary::log);
     }
 
-    fn lock(&self) -> MutexGuard<'_, Places> {
-        self.0.places.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, CallSites> {
+        self.0.sites.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn wait_for_lines(&self) {
-        let places = self.lock();
-        drop(self.0.changed.wait_while(places, |places| places.is_empty()));
+        let sites = self.lock();
+        drop(self.0.changed.wait_while(sites, |sites| sites.is_empty()));
     }
 
     /// Whether the rate limit lets this event be logged.
@@ -106,12 +106,12 @@ impl LogLimit {
         let metadata = event.metadata();
         let mut subject = Subject::Any;
         event.record(&mut subject);
-        let mut places = self.lock();
-        let place = match places.entry(metadata.callsite()) {
-            Entry::Occupied(place) => place.into_mut(),
+        let mut sites = self.lock();
+        let site = match sites.entry(metadata.callsite()) {
+            Entry::Occupied(site) => site.into_mut(),
             Entry::Vacant(free) => {
                 self.0.changed.notify_one();
-                free.insert(Place {
+                free.insert(CallSite {
                     level: *metadata.level(),
                     logged: HashMap::new(),
                     dropped: 0,
@@ -119,18 +119,18 @@ impl LogLimit {
                 })
             }
         };
-        if place.logged.len() >= SUBJECTS_MAX && !place.logged.contains_key(&subject) {
+        if site.logged.len() >= SUBJECTS_MAX && !site.logged.contains_key(&subject) {
             subject = Subject::Any;
         }
-        let logged = place.logged.entry(subject).or_default();
+        let logged = site.logged.entry(subject).or_default();
         if *logged < LINES_MAX {
             *logged += 1;
             return true;
         }
-        if place.dropped == 0 {
-            event.record(&mut Message(&mut place.message));
+        if site.dropped == 0 {
+            event.record(&mut Message(&mut site.message));
         }
-        place.dropped += 1;
+        site.dropped += 1;
         false
     }
 
@@ -140,16 +140,16 @@ impl LogLimit {
     /// count by one. The call site may then log one more line about each address or server id.
     fn end_period(&self) -> Vec<Summary> {
         let mut summaries = Vec::new();
-        self.lock().retain(|_, place| {
-            place.logged.retain(|_, logged| {
+        self.lock().retain(|_, site| {
+            site.logged.retain(|_, logged| {
                 *logged -= 1;
                 *logged > 0
             });
-            if place.dropped > 0 {
-                let (dropped, message) = (std::mem::take(&mut place.dropped), std::mem::take(&mut place.message));
-                summaries.push(Summary { level: place.level, dropped, message });
+            if site.dropped > 0 {
+                let (dropped, message) = (std::mem::take(&mut site.dropped), std::mem::take(&mut site.message));
+                summaries.push(Summary { level: site.level, dropped, message });
             }
-            !place.logged.is_empty()
+            !site.logged.is_empty()
         });
         summaries
     }

@@ -57,12 +57,12 @@ pub(super) struct Handshakes {
 }
 
 /// A handshake's entry in the queue `Handshakes::line`. Dropping it lets the next handshake run.
-struct Place {
+struct QueueEntry {
     handshakes: Rc<Handshakes>,
     number: u64,
 }
 
-impl Drop for Place {
+impl Drop for QueueEntry {
     fn drop(&mut self) {
         let next = {
             let mut line = self.handshakes.line.borrow_mut();
@@ -92,14 +92,14 @@ impl Handshakes {
     /// Runs `step` after all handshake steps that were queued earlier. If `step` uses up the time slice, the next
     /// queued step waits until all other ready tasks have run.
     pub(super) async fn step<T>(self: &Rc<Self>, step: impl FnOnce() -> T) -> T {
-        let place = Place { handshakes: self.clone(), number: self.number() };
-        self.line.borrow_mut().insert(place.number, None);
+        let entry = QueueEntry { handshakes: self.clone(), number: self.number() };
+        self.line.borrow_mut().insert(entry.number, None);
         poll_fn(|cx| {
             let mut line = self.line.borrow_mut();
-            if line.first_key_value().is_some_and(|(first, _)| *first == place.number) {
+            if line.first_key_value().is_some_and(|(first, _)| *first == entry.number) {
                 return Poll::Ready(());
             }
-            line.insert(place.number, Some(cx.waker().clone()));
+            line.insert(entry.number, Some(cx.waker().clone()));
             Poll::Pending
         })
         .await;
@@ -107,9 +107,9 @@ impl Handshakes {
         let done = step();
         self.worked.set(self.worked.get() + clock::now().since(begun));
         if self.worked.get() >= self.work_max.get().max(WORK_MIN) {
-            // The time slice is used up, so the next handshake must wait. Pause in a separate task, which keeps `place`
+            // The time slice is used up, so the next handshake must wait. Pause in a separate task, which keeps `entry`
             // at the front of the queue. The current handshake can then send its response without delay.
-            spawn_local(pause(place));
+            spawn_local(pause(entry));
         }
         done
     }
@@ -150,12 +150,12 @@ impl Handshakes {
 }
 
 /// Lets all other ready tasks run before the next handshake step.
-async fn pause(place: Place) {
+async fn pause(entry: QueueEntry) {
     let begun = clock::now();
     yield_now().await;
     let others = clock::now().since(begun);
-    place.handshakes.work_max.set((others / TIME_OF_OTHERS).min(WORK_MAX));
-    place.handshakes.worked.set(Duration::ZERO);
+    entry.handshakes.work_max.set((others / TIME_OF_OTHERS).min(WORK_MAX));
+    entry.handshakes.worked.set(Duration::ZERO);
 }
 
 #[cfg(test)]
