@@ -1,4 +1,5 @@
-//! Enforces two rules within the modules: functions fit on a screen, and files do not import each other in a circle.
+//! Enforces three rules within the modules: functions fit on a screen, files do not import each other in a circle, and
+//! the replica keeps its state in private fields.
 //!
 //! The checks read the text as `cargo fmt` lays it out.
 
@@ -129,4 +130,39 @@ fn files_do_not_import_each_other_in_a_circle() {
     let product = sources().into_iter().filter(|(module, _)| !is_test(module));
     let found = in_circles(&product.map(|(module, text)| (module, imports(&text))).collect());
     assert!(found.is_empty(), "move what these files share into a file of its own: {found:#?}");
+}
+
+/// The internal structs of `src/replica` whose fields other files may access. None of them owns state.
+const REPLICA_RECORDS: &[(&str, &str)] = &[
+    ("Context", "it only bundles borrows, so that a role can use several parts of the member at once"),
+    ("Launch", "it holds the arguments of one call"),
+    ("MemberOptions", "its settings never change"),
+    ("Sealed", "it is a return value that hands a closed batch to the commit queue"),
+];
+
+/// The names of the structs in `text` that have a field which is neither private nor part of the public interface.
+fn structs_with_shared_fields(text: &str) -> Vec<&str> {
+    let shared = text.match_indices("struct ").filter_map(|(at, keyword)| {
+        let rest = &text[at + keyword.len()..];
+        let before = text[..at].rsplit('\n').next()?.trim();
+        let first_line = rest.lines().next().filter(|_| before.is_empty() || before.starts_with("pub"))?;
+        let body = if first_line.ends_with(';') { first_line } else { rest.split("\n}").next()? };
+        let is_shared = body.contains("pub(") || before != "pub" && body.contains("pub ");
+        rest.split([' ', '<', '(', ';']).next().filter(|_| is_shared)
+    });
+    shared.collect()
+}
+
+#[test]
+fn replica_state_is_private() {
+    let sample =
+        "pub struct A {\n    pub a: u8,\n}\nstruct B(pub(super) u8);\npub(crate) struct C {\n    pub c: u8,\n}";
+    assert_eq!(structs_with_shared_fields(sample), ["B", "C"]);
+
+    let sources = sources();
+    let replica = sources.iter().filter(|(module, _)| module[0] == "replica");
+    let mut found: Vec<_> = replica.flat_map(|(_, text)| structs_with_shared_fields(text)).collect();
+    found.sort_unstable();
+    let listed: Vec<_> = REPLICA_RECORDS.iter().map(|(name, _)| *name).collect();
+    assert_eq!(found, listed, "make the fields private, or add the struct to REPLICA_RECORDS with a reason");
 }

@@ -30,7 +30,8 @@
 //! | `core` | What every server has: pipeline, open batch, commit queue, log space and snapshots. |
 //!
 //! Each module uses only those listed below it, except that `standalone` and `member` are independent of each other.
-//! State is kept in private fields, which only the defining file accesses.
+//! A struct that owns state keeps it in private fields, which only the defining file accesses. Only messages, options,
+//! plain records and `Context`, a bundle of borrows, have visible fields. `tests/structure.rs` lists the internal ones.
 
 pub mod batch;
 mod connection_id;
