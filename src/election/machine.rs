@@ -74,7 +74,8 @@ pub struct Options {
     /// Maximum delay before a vote is resent, in milliseconds. The delay doubles after each resend until it reaches
     /// this value (`zookeeper.fastleader.maxNotificationInterval`).
     pub notification_interval_max_ms: u64,
-    /// Whether to adopt a newer configuration from a notification (`reconfigEnabled`, ZOOKEEPER-3829).
+    /// Whether to adopt a newer configuration from a notification (`reconfigEnabled`, ZOOKEEPER-3829). This is a copy
+    /// of `pipeline::Options::reconfig_enabled`, which never changes at runtime.
     pub reconfig_enabled: bool,
     /// Whether to skip `finalizeWait` if no reachable voter could still propose a better candidate.
     pub decide_early: bool,

@@ -151,7 +151,8 @@ pub struct Options {
     /// A newer configuration that was proposed and may already be committed (Apache's last seen verifier). While it is
     /// set, a quorum of both configurations is needed.
     pub last_seen: Option<Arc<Membership>>,
-    /// `reconfigEnabled`. If false, the server never adopts another configuration (ZOOKEEPER-3829).
+    /// `reconfigEnabled`. If false, the server never adopts another configuration (ZOOKEEPER-3829). This is a copy of
+    /// `pipeline::Options::reconfig_enabled`, which never changes at runtime.
     pub reconfig_enabled: bool,
     /// `leader.maxTimeToWaitForEpoch`, in milliseconds. This setting lets a new leader stop waiting for a quorum before
     /// initLimit ends. Once the leader has waited this long, it steps down if any voter starts a new election. With
