@@ -58,7 +58,7 @@ const UNSAFE: &[&str] = &["rt", "tree/map"];
 fn product_lines(text: &str) -> Vec<(usize, String)> {
     let mut lines = Vec::new();
     for (number, line) in text.lines().enumerate() {
-        if line.trim_start().starts_with("#[cfg(test)]") {
+        if line == "mod tests {" {
             break;
         }
         let code = line.split("//").next().unwrap_or_default();
