@@ -40,6 +40,8 @@ use crate::client::Client;
 /// # Ok::<(), zoo_server::Error>(())
 /// ```
 ///
+/// To run this example, add the `[dependencies]` line from the [crate page](crate) to your `Cargo.toml`.
+///
 /// A clone is another handle to the same servers. They shut down cleanly when the last handle is dropped.
 #[derive(Clone, Debug)]
 pub struct Ensemble {

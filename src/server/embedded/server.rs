@@ -42,6 +42,8 @@ const OPERATION_OVERHEAD_BYTES: usize = 64;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
+/// To run this example, add the `[dependencies]` line from the [crate page](crate) to your `Cargo.toml`.
+///
 /// The server listens on 127.0.0.1, and any ZooKeeper client can use [`connect_string`](Self::connect_string). The port
 /// stays the same over [`crash`](Self::crash), [`stop`](Self::stop) and [`start`](Self::start), so clients can reconnect.
 ///

@@ -34,6 +34,8 @@ use crate::wire::stat::Stat;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
+/// To run this example, add the `[dependencies]` line from the [crate page](crate) to your `Cargo.toml`.
+///
 /// The crate page explains [versions](crate#versions) and [calls from async code](crate#calls-from-async-code).
 ///
 /// A `Storage` writes its directory in the same format as the server. After you close the `Storage`, a standalone
