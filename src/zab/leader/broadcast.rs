@@ -44,10 +44,10 @@ pub(super) struct PendingSync {
 }
 
 impl Leader {
-    /// Whether the number and total size of the uncommitted proposals are below [`OUTSTANDING_MAX`] and
-    /// [`OUTSTANDING_BYTES_MAX`]. If not, the caller should stop proposing, because the leader steps down at twice
-    /// these limits.
-    pub fn has_room(&self) -> bool {
+    /// Whether the uncommitted proposals are below [`OUTSTANDING_MAX`] and [`OUTSTANDING_BYTES_MAX`]. Only tests need
+    /// this. In a server, the shards apply back-pressure (`ShardOptions::queued_bytes_max`).
+    #[cfg(test)]
+    pub(in crate::zab) fn has_room(&self) -> bool {
         self.outstanding.len() < OUTSTANDING_MAX && self.outstanding_bytes < OUTSTANDING_BYTES_MAX
     }
 

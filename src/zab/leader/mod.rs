@@ -70,12 +70,14 @@ use crate::wire::quorum::{
 /// themselves, the new link evicts a stranger's link.
 pub const LINKS_MAX: usize = 512;
 
-/// The number of uncommitted proposals at which [`Leader::has_room`] turns false. At twice this number the leader steps
-/// down, because its learners do not keep up.
+/// The leader steps down at twice this number of uncommitted proposals, because its learners do not keep up.
+///
+/// The leader itself applies no back-pressure. Each server's shards do: they stop reading from clients when their
+/// unanswered requests reach `ShardOptions::queued_bytes_max`. That limit applies per server, so a stalled quorum can
+/// still make the leader step down.
 pub const OUTSTANDING_MAX: usize = 1 << 18;
 
-/// The total size of uncommitted proposals, in bytes, at which `has_room` turns false. At twice this size the leader
-/// steps down, as with `OUTSTANDING_MAX`.
+/// The leader also steps down when its uncommitted proposals take twice this many bytes. See [`OUTSTANDING_MAX`].
 pub const OUTSTANDING_BYTES_MAX: usize = 256 << 20;
 
 /// The maximum bytes of proposals that may be queued for one learner. The queue size is estimated from ping responses
