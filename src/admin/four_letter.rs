@@ -71,7 +71,8 @@ pub const ALL_COMMANDS: [FourLetterCommand; 19] = [
     FourLetterCommand::TelnetClose,
 ];
 
-/// The length in bytes of the argument that follows [`FourLetterCommand::Stmk`]. The argument is a big-endian 64-bit mask.
+/// The length in bytes of the argument that follows [`FourLetterCommand::Stmk`]. The argument is a big-endian 64-bit
+/// mask.
 pub const STMK_ARGUMENT_LEN: usize = 8;
 
 impl FourLetterCommand {

@@ -95,10 +95,11 @@ impl Context {
         self.inspector.lock().unwrap_or_else(PoisonError::into_inner).clone().ok_or(Unavailable::Starting)
     }
 
-    /// Collects the status that `command` needs, and passes it to `render`. The status is always
-    /// fresh: it never dates from before this call. `render` runs on a worker thread, so it may block or be slow.
+    /// Collects the status that `command` needs, and passes it to `render`. The status is always fresh: it never dates
+    /// from before this call. `render` runs on a worker thread, so it may block or be slow.
     ///
-    /// Calls with the same `command` run one at a time, with a pause between them. This bounds their memory and CPU use.
+    /// Calls with the same `command` run one at a time, with a pause between them. This bounds their memory and CPU
+    /// use.
     pub(super) async fn observe<T: Send + 'static>(
         &self,
         command: FourLetterCommand,

@@ -40,8 +40,8 @@ impl Askers {
         has_room
     }
 
-    /// Starts one run of `command` for all connections that wait for it. Returns the number (ticket) that
-    /// identifies the run. Returns `None` if no connection waits, or if the command is already running.
+    /// Starts one run of `command` for all connections that wait for it. Returns the number (ticket) that identifies
+    /// the run. Returns `None` if no connection waits, or if the command is already running.
     pub(super) fn begin(&mut self, command: FourLetterCommand) -> Option<u32> {
         if self.begun.values().any(|(begun, _)| *begun == command) {
             return None;
@@ -57,8 +57,8 @@ impl Askers {
         Some(ticket)
     }
 
-    /// Registers a query for `command` on behalf of an HTTP request. Returns the ticket number
-    /// that identifies the query.
+    /// Registers a query for `command` on behalf of an HTTP request. Returns the ticket number that identifies the
+    /// query.
     pub(super) fn begin_inspection(&mut self, command: FourLetterCommand, reply: oneshot::Sender<Gathering>) -> u32 {
         self.inspections.retain(|_, (_, reply)| !reply.is_closed());
         let ticket = self.take_ticket();

@@ -120,8 +120,8 @@ impl State {
         }
     }
 
-    /// Starts executing `command` for the connections that wait for its output. Does nothing if no connection
-    /// waits, or if the command is already running.
+    /// Starts executing `command` for the connections that wait for its output. Does nothing if no connection waits, or
+    /// if the command is already running.
     fn begin_command(&mut self, shard: &Shard, command: FourLetterCommand) {
         let Some(ticket) = self.askers.begin(command) else { return };
         // The server may have stopped serving while these connections waited.
@@ -208,8 +208,7 @@ impl State {
         }
     }
 
-    /// Starts collecting the data for `command` on behalf of the HTTP interfaces. The result is sent to
-    /// `reply`.
+    /// Starts collecting the data for `command` on behalf of the HTTP interfaces. The result is sent to `reply`.
     pub(super) fn inspect(&mut self, shard: &Shard, command: FourLetterCommand, reply: oneshot::Sender<Gathering>) {
         let ticket = self.askers.begin_inspection(command, reply);
         self.gather(shard, command, ticket);

@@ -31,8 +31,8 @@ unsafe impl<E: Entry> Sync for Leaves<E> {}
 
 impl<E: Entry> Leaves<E> {
     /// Creates an empty collection of leaves, from which maps can be built. [`Leaves::finish`] later moves those maps
-    /// to a destination heap, whose hash seed must be `heap_seed`. Do not freeze a version of that heap (`Heap::freeze`)
-    /// until all the maps have moved there.
+    /// to a destination heap, whose hash seed must be `heap_seed`. Do not freeze a version of that heap
+    /// (`Heap::freeze`) until all the maps have moved there.
     pub fn new(heap_seed: u64) -> Self {
         Self { heap: Heap::new(heap_seed), leaves: Vec::new(), entries: PhantomData }
     }

@@ -1,8 +1,8 @@
 //! Tracks the tree versions that readers still use, and frees replaced nodes when none of these versions needs them.
 //!
 //! The heap belongs to the writer. To make a version available to readers, the writer freezes it and starts the next
-//! one. A reader holds a reference to such a frozen version, called a *pin*. A
-//! version is *live* as long as it has a pin.
+//! one. A reader holds a reference to such a frozen version, called a *pin*. A version is *live* as long as it has a
+//! pin.
 //!
 //! Each node is *created* in some version `c`. It is *retired* in a later version `r`, when an edit replaces or removes
 //! it. So the node is visible in exactly the versions `v` with `c <= v < r`.
