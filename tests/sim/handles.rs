@@ -120,7 +120,8 @@ impl Handles {
     }
 }
 
-/// Whether this output lets a client assume that it still holds its session.
+/// Whether this output lets a client assume that it still holds its session. A successful response to `closeSession`
+/// does not: it tells the client that the session has ended (seed 333282).
 fn has_success(said: &Said) -> bool {
     let mut reader = Reader::new(&said.bytes);
     while let Ok(Some(frame)) = reader.buffer() {
@@ -129,7 +130,8 @@ fn has_success(said: &Said) -> bool {
             ConnectResponse::decode(&mut frame).is_ok_and(|response| response.timeout_ms > 0)
         } else {
             let header = ReplyHeader::decode(&mut frame);
-            header.is_ok_and(|header| header.xid != Xid::NOTIFICATION && header.err == ErrorCode::OK)
+            let is_counted = |xid| xid != Xid::NOTIFICATION && Some(xid) != said.close_xid;
+            header.is_ok_and(|header| is_counted(header.xid) && header.err == ErrorCode::OK)
         };
         if is_success {
             return true;

@@ -77,6 +77,8 @@ const LATER: &[u64] = &[
     195039, // The confirmation of one reconfiguration released the response to the next.
     197391, // Checker: a new voter had the longest log, and no old voter could safely truncate it.
     246025, // A leader with a full disk could not withdraw the session key, and a voter waited for that forever.
+    333282, // Checker: the response to `closeSession` on a connection whose session had moved.
+    346783, // The same.
 ];
 
 pub fn seeds() -> impl Iterator<Item = u64> {

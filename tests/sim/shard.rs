@@ -66,6 +66,8 @@ struct Connection {
     /// The connection is closed without sending anything more.
     is_given_up: bool,
     close: Close,
+    /// The xid of the client's first `closeSession` request, if it has sent one.
+    close_xid: Option<Xid>,
     heard: Instant,
     heard_told: Instant,
 }
@@ -91,6 +93,8 @@ pub struct Said {
     /// The bytes are the handshake response.
     pub is_greeting: bool,
     pub bytes: Vec<u8>,
+    /// The xid of the client's first `closeSession` request, if it has sent one.
+    pub close_xid: Option<Xid>,
     /// Close the connection after these bytes.
     pub is_last: bool,
 }
@@ -165,6 +169,7 @@ impl Shard {
             out: Vec::new(),
             is_given_up: false,
             close: Close::Arrives,
+            close_xid: None,
             heard: now,
             heard_told: now,
         };
@@ -268,6 +273,9 @@ impl Shard {
         let connection = self.connections.get_mut(&slot).expect("the connection being read exists");
         let after_read = matches!(connection.queue.back(), Some(Queued::Read { .. }));
         connection.queue.push_back(Queued::Write);
+        if header.op == OpCode::CLOSE_SESSION {
+            connection.close_xid.get_or_insert(header.xid);
+        }
         let start = self.outgoing.bodies.len();
         self.outgoing.bodies.extend_from_slice(body);
         self.outgoing.items.push(ShardItem::Write(Write {
@@ -501,6 +509,7 @@ impl Shard {
                     session: connection.session,
                     is_greeting: std::mem::take(&mut connection.is_greeting),
                     bytes: std::mem::take(&mut connection.out),
+                    close_xid: connection.close_xid,
                     is_last,
                 });
             }
