@@ -101,8 +101,8 @@ fn create_folder(folder: &Path) -> io::Result<()> {
             Err(error) => tracing::warn!(
                 target: "import",
                 link = %place.display(), %error,
-                "cannot export to the disk that the {APACHE_FOLDER} symlink points to; the export replaces the symlink \
-                 with a regular folder"
+                "cannot write next to the folder that the {APACHE_FOLDER} symlink points to; exporting to a regular \
+                 folder that replaces the symlink, possibly on another disk"
             ),
         }
     }

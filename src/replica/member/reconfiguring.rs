@@ -1,4 +1,4 @@
-//! Reconfiguration steps that leaders and learners share. They also keep `/zookeeper/config` up to date.
+//! Reconfiguration steps that leaders and learners share. These steps also keep `/zookeeper/config` up to date.
 
 use std::sync::Arc;
 

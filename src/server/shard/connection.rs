@@ -296,8 +296,7 @@ impl Connection {
                     || self.waits_for_client()
                     || matches!(self.queue.back(), Some(Queued::Answer { is_last: true, .. }))
             }
-            // Stay paused until the queue is empty. The task that reads the socket then resumes and closes the
-            // connection.
+            // Stay paused until the queue is empty. After that, the reader task wakes up and closes the connection.
             Stage::Finishing => !self.queue.is_empty(),
             Stage::FourLetter | Stage::Connecting | Stage::Ending => true,
         }

@@ -15,9 +15,8 @@
 //! all move to bigger blocks at about the same time. Their old blocks are then free, but few new nodes need that size.
 //! Without splitting, these blocks would waste a tenth of the node memory in a tree that grew to a million znodes.
 //!
-//! The pieces of a split block are never merged again, but fragmentation is still bounded. The pool splits a block only
-//! when all blocks of the requested size are in use. Freed pieces are therefore reused before another block is split
-//! for their size.
+//! The pool never merges the pieces of a split block, but fragmentation is still bounded. A freed piece goes on the
+//! free list for its size. The pool splits another block only when the free list for the requested size is empty.
 //!
 //! Chunks return to the system only when the pool is dropped. A shrinking tree keeps its memory for later growth.
 //!

@@ -64,8 +64,8 @@ pub(super) fn must_not_lose(zab: &Learner, cx: &Context<'_>, loss: &Loss) -> boo
     // znode that was created before the leader's history began cannot belong to that history.
     let may_be_leaders =
         cx.disk.epochs().history == HistoryId::UNKNOWN && zab.leaders_history().began_by(loss.oldest.0.cast_unsigned());
-    // A different history id alone is no reason to refuse the leader. Apache servers do not pass on history ids. So
-    // after an Apache leader, two members can have different history ids although they share most znodes.
+    // Do not refuse a leader only because its history id differs. Apache servers do not send history ids to their
+    // learners. So once an Apache server has led, members with different ids may still share most znodes.
     was_standalone
         || loss.survivors == 0
             && !may_be_leaders

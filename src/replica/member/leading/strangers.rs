@@ -6,8 +6,9 @@
 //!
 //! - Without `reconfigEnabled`, only members may follow.
 //! - With `reconfigEnabled`, strangers may follow, because a server must follow before `reconfig` adds it. But a
-//!   stranger receives all ACLs, and could forge client identities from them. So the leader rejects a forwarded request
-//!   from an authenticated client with "session moved". The client then connects to another server.
+//!   stranger receives all ACLs, so it could claim any identity that they list. If a stranger forwards a request from
+//!   an authenticated client, the leader therefore rejects it with "session moved". The client then connects to another
+//!   server.
 //! - A stranger can use only sessions that have no other owner, and close only sessions that it created. Otherwise it
 //!   could take over the sessions, and thus the locks, of all other clients.
 //! - With `zoo.quorum.acceptUnknown`, a stranger is trusted like a member, except that its clients are never super
