@@ -195,6 +195,14 @@ pub(super) fn read(disk: &mut dyn Disk, last: Zxid) -> Result<Found, StorageErro
     Ok(Found { epochs: found, is_unsaved: !saved.are_both_sound })
 }
 
+/// Whether the `saved` epochs show that the log is lost. Before the first snapshot, nothing else can show that.
+///
+/// A server creates its first log file at startup. It saves a current epoch only later, when it joins a leader. So a
+/// current epoch without any log file means that the log is lost.
+pub(super) fn is_log_lost(disk: &mut dyn Disk, saved: Epochs) -> Result<bool, StorageError> {
+    Ok(saved.current > Epoch(0) && !disk.list()?.iter().any(|entry| entry.name.starts_with("log.")))
+}
+
 /// Returns the epochs of an Apache server whose history ends with the zxid `last`. If the file for an epoch is missing,
 /// the epoch of `last` is used instead.
 ///

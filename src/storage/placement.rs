@@ -8,8 +8,3 @@ use super::epochs::is_epoch_file;
 pub fn is_beside_snapshots(name: &str) -> bool {
     name.starts_with("snapshot.") || name.starts_with(origin::NAME) || is_epoch_file(name)
 }
-
-/// Whether a file belongs to the log. This includes the marker file and temporary files.
-pub(super) fn is_log_file(name: &str) -> bool {
-    name.starts_with("log.")
-}

@@ -139,11 +139,10 @@ fn a_member_in_doubt_stays_in_doubt_after_another_import() {
     assert_eq!(site.put(&whole).ok("import --use version-2").start(), whole.state.with_epochs(2, 2, true));
 }
 
-#[test]
-fn a_member_that_has_lost_its_log_stays_in_doubt_after_an_import() {
-    let (site, apache) = (Site::member("log"), Apache::through(6).with_epochs(2, 2));
-    site.put(&apache).ok("run");
-    // Only the epoch files remain, as if the member had lost its log before its first snapshot.
+/// A member that has nothing but its epoch files, as if it had lost its log before its first snapshot.
+fn member_without_its_log(apache: &Apache) -> Site {
+    let site = Site::member("log");
+    site.put(apache).ok("run");
     for folder in ["data/version-2", "log/version-2", "log/zoo-1"] {
         fs::remove_dir_all(site.path(folder)).expect("removed");
     }
@@ -153,8 +152,19 @@ fn a_member_that_has_lost_its_log_stays_in_doubt_after_an_import() {
             fs::remove_file(entry.path()).expect("removed");
         }
     }
-    assert_eq!(site.start().epochs, (2, 0, true));
-    assert_eq!(site.put(&apache).start(), apache.state.with_epochs(2, 2, true));
+    site
+}
+
+#[test]
+fn a_member_that_has_lost_its_log_stays_in_doubt_after_an_import() {
+    let apache = Apache::through(6).with_epochs(2, 2);
+    for starts_before_import in [false, true] {
+        let site = member_without_its_log(&apache);
+        if starts_before_import {
+            assert_eq!(site.start().epochs, (2, 0, true));
+        }
+        assert_eq!(site.put(&apache).start(), apache.state.with_epochs(2, 2, true));
+    }
 }
 
 #[test]

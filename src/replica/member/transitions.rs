@@ -7,7 +7,7 @@ use super::leading::Leading;
 use super::looking::Looking;
 use super::role::Role;
 use crate::election::Outcome;
-use crate::ids::Epoch;
+use crate::ids::{Epoch, Zxid};
 use crate::replica::message::Standing;
 use crate::wire::election::ServerState;
 use crate::zab;
@@ -66,8 +66,12 @@ fn zab_options(cx: &Context<'_>, outcome: &Outcome, want_snapshot: bool) -> zab:
     options.reconfig_enabled = cx.is_reconfig_enabled();
     options.strangers = cx.strangers();
     options.force_snapshot_sync = cx.options.force_snapshot_sync;
-    options.history = cx.disk.epochs().history;
-    options.is_newly_restored = options.history.is_restored() && cx.disk.epochs().current == Epoch(0);
+    let epochs = cx.disk.epochs();
+    options.history = epochs.history;
+    // A restored member has currentEpoch 0 until it joins a leader. A member that loses records can also return to
+    // currentEpoch 0. Such a member has data and is in doubt.
+    let has_lost_records = epochs.in_doubt && cx.core.log_end() > Zxid::ZERO;
+    options.is_newly_restored = epochs.history.is_restored() && epochs.current == Epoch(0) && !has_lost_records;
     options.want_snapshot = want_snapshot;
     options.key = cx.core.pipeline().key_use();
     options.record_bytes_max = cx.core.pipeline().record_len_max();

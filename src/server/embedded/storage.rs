@@ -1,4 +1,5 @@
-//! Stores a tree of znodes in a directory, without a server. This file connects [`DurableTree`] to a real disk and clock.
+//! Stores a tree of znodes in a directory, without a server. This file connects [`DurableTree`] to a real disk and
+//! clock.
 
 use std::fmt;
 use std::path::{Path, PathBuf};

@@ -202,7 +202,8 @@ impl State {
         if let Err(error) = started {
             tracing::warn!(
                 target: "client",
-                %error, command = command.name(), "could not start a thread for a four-letter command, closing connection"
+                %error, command = command.name(),
+                "could not start a thread for a four-letter command, closing connection"
             );
             self.reply_to_all(shard, ticket, "");
         }

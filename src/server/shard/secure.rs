@@ -88,7 +88,8 @@ impl Shard {
         let Some(_place) = Permit::take(&self.shared, tls.handshakes_max, || self.handshakes.give_way()) else {
             tracing::warn!(
                 target: "client",
-                peer = %stream.peer(), max = tls.handshakes_max, "too many TLS handshakes in progress, closing connection"
+                peer = %stream.peer(), max = tls.handshakes_max,
+                "too many TLS handshakes in progress, closing connection"
             );
             self.count(Counter::TlsHandshakesExceeded);
             return false;

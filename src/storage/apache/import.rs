@@ -51,10 +51,13 @@ pub fn install(
 ) -> Result<(), StorageError> {
     let Import { found, epochs, apache } = import;
     if let Some(epochs) = epochs {
-        // Even a member without data may have accepted a leader's epoch, or be in doubt. Keep both facts.
+        // Even a member without data may have accepted an epoch, or may have lost writes. The import must keep both
+        // facts.
         let saved = epochs::read(disk, Zxid::ZERO)?.epochs;
-        let (accepted, in_doubt) = (epochs.accepted.max(saved.accepted), epochs.in_doubt || saved.in_doubt);
-        // The current epoch is saved after the data. If the import fails, the member must not vote as if it had the data.
+        let accepted = epochs.accepted.max(saved.accepted);
+        let in_doubt = epochs.in_doubt || saved.in_doubt || epochs::is_log_lost(disk, saved)?;
+        // The current epoch is saved after the data. If the import fails, the member must not vote as if it had the
+        // data.
         let current = Some(Epoch(0));
         epochs::save(disk, EpochChange { accepted: Some(accepted), current, in_doubt: Some(in_doubt), history: None })?;
     }

@@ -251,8 +251,10 @@ pub fn keep_own(
     let accepted = own.epochs.accepted.max(apache.accepted.unwrap_or_default());
     let in_doubt = in_doubt || own.epochs.in_doubt;
     // An import saves the data, then the current epoch, then the `origin` file. Finish it if a crash interrupted it.
-    let is_unfinished = own.is_end_of(&apache) && !in_doubt && read(disk)?.is_none();
-    let current = if is_unfinished { own.epochs.current.max(apache.rank().0) } else { own.epochs.current };
+    // A restore also leaves the current epoch at 0, and that value must stay.
+    let lacks_epoch = own.epochs.current == Epoch(0) && !own.epochs.history.is_restored();
+    let is_unfinished = lacks_epoch && own.is_end_of(&apache) && !in_doubt && read(disk)?.is_none();
+    let current = if is_unfinished { apache.rank().0 } else { own.epochs.current };
     let epochs = Epochs { accepted: accepted.max(current), current, in_doubt, ..own.epochs };
     if is_member && (in_doubt || epochs != own.epochs) {
         epochs::save(disk, EpochChange { history: None, ..epochs.into() })?;

@@ -42,11 +42,10 @@ use super::disk::Disk;
 use super::epochs::{self, Epochs};
 use super::error::StorageError;
 use super::log::{LogIndex, Position};
-use super::placement::is_log_file;
 use super::snapshot::SnapshotReader;
 use super::snapshot::format::{installed_name, installed_zxid, snapshot_name, snapshot_zxid};
 use super::unrepaired::{EpochRepair, SnapshotRepairs, UnrepairedLog};
-use crate::ids::{Epoch, SessionId, Zxid};
+use crate::ids::{SessionId, Zxid};
 use crate::tree::Tree;
 
 /// The result of recovery.
@@ -140,10 +139,7 @@ fn member_epochs(
     has_lost_records: bool,
 ) -> Result<(Epochs, Option<EpochRepair>), StorageError> {
     let found = epochs::read(disk, last)?;
-    // Before the first snapshot, only the epochs can reveal a lost log. A server creates its first log file at startup,
-    // and it saves a current epoch only later, when it joins a leader.
-    let has_lost_log = found.epochs.current > Epoch(0) && !disk.list()?.iter().any(|entry| is_log_file(&entry.name));
-    if has_lost_records || has_lost_log {
+    if has_lost_records || epochs::is_log_lost(disk, found.epochs)? {
         let epochs = found.epochs.after_loss(last);
         return Ok((epochs, Some(EpochRepair::RecordLoss(epochs))));
     }
