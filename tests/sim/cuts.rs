@@ -138,17 +138,20 @@ impl World {
     /// Whether `servers` must wait for another server before they can have a leader. This can happen if a new voter
     /// (one that `next` adds) has a longer log than every old voter.
     ///
-    /// Only an old voter can lead. If that leader has logged the reconfiguration, the reconfiguration may have been
-    /// committed. The servers that are absent or ahead of the leader may also form a quorum of `next`. In that case,
-    /// they may have committed records that the leader lacks, so the leader must not truncate those records (seed
-    /// 197391). The operating guide lists this limit.
+    /// The new voter itself can lead only if a quorum of the old voters knows `next`. Otherwise an old voter leads. If
+    /// that leader has logged the reconfiguration, the reconfiguration may have been committed. The servers that are
+    /// absent or ahead of the leader may also form a quorum of `next`. In that case, they may have committed records
+    /// that the leader lacks, so the leader must not truncate those records (seed 197391). The operating guide lists
+    /// this limit.
     fn needs_longer_log(&self, servers: &[usize], committed: &Membership, next: &Membership) -> bool {
         let rank = |server: usize| (self.servers[server].current_epoch, self.ledger.truths[server].last());
         let old_voters = servers.iter().filter(|server| committed.is_participant(server_id(**server)));
         let Some(leader @ (_, leaders_last)) = old_voters.map(|server| rank(*server)).max() else { return false };
         let (followers, others): (Vec<usize>, Vec<usize>) =
             (0..self.servers.len()).partition(|server| servers.contains(server) && rank(*server) <= leader);
+        let knows_next = |server: &usize| self.files(*server).1.is_some_and(|own| own.version == next.version);
         leaders_last.0 >= next.version
+            && !Ledger::is_quorum(committed, servers.iter().copied().filter(knows_next))
             && !Ledger::is_quorum(next, followers.into_iter())
             && Ledger::is_quorum(next, others.into_iter())
     }
