@@ -132,14 +132,6 @@ fn files_do_not_import_each_other_in_a_circle() {
     assert!(found.is_empty(), "move what these files share into a file of its own: {found:#?}");
 }
 
-/// The internal structs of `src/replica` whose fields other files may access. None of them owns state.
-const REPLICA_RECORDS: &[(&str, &str)] = &[
-    ("Context", "it only bundles borrows, so that a role can use several parts of the member at once"),
-    ("Launch", "it holds the arguments of one call"),
-    ("MemberOptions", "its settings never change"),
-    ("Sealed", "it is a return value that hands a closed batch to the commit queue"),
-];
-
 /// The names of the structs in `text` that have a field which is neither private nor part of the public interface.
 fn structs_with_shared_fields(text: &str) -> Vec<&str> {
     let shared = text.match_indices("struct ").filter_map(|(at, keyword)| {
@@ -161,8 +153,8 @@ fn replica_state_is_private() {
 
     let sources = sources();
     let replica = sources.iter().filter(|(module, _)| module[0] == "replica");
-    let mut found: Vec<_> = replica.flat_map(|(_, text)| structs_with_shared_fields(text)).collect();
-    found.sort_unstable();
-    let listed: Vec<_> = REPLICA_RECORDS.iter().map(|(name, _)| *name).collect();
-    assert_eq!(found, listed, "make the fields private, or add the struct to REPLICA_RECORDS with a reason");
+    let found: Vec<_> = replica.flat_map(|(_, text)| structs_with_shared_fields(text)).collect();
+    // `Context` is a list of arguments, and owns no state. It bundles borrows, and a role must be able to use several
+    // of them at once. Methods would not allow that.
+    assert_eq!(found, ["Context"], "make the fields private");
 }

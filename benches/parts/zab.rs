@@ -12,7 +12,7 @@ use zoo_server::wire::op::OpCode;
 use zoo_server::wire::quorum::{PacketReader, QuorumPacket};
 use zoo_server::wire::txn::{Txn, TxnHeader, TxnRecord};
 use zoo_server::zab::{
-    History, HistoryOptions, Leader, LeaderAction, LeaderPhase, Learner, LearnerAction, LinkId, Options,
+    History, HistoryOptions, Leader, LeaderAction, LeaderPhase, Learner, LearnerAction, LinkId, Options, Settings,
 };
 
 use super::{DATA_LEN, WALL, path};
@@ -71,7 +71,7 @@ impl Ensemble {
     pub fn new() -> Self {
         let text = "server.1=a:1:2:participant;3\nserver.2=b:1:2:participant;3\nserver.3=c:1:2:participant;3";
         let membership = Arc::new(Membership::parse_text(text).expect("three servers"));
-        let options = |id| Options::new(ServerId(id), Arc::clone(&membership));
+        let options = |id| Options::new(ServerId(id), Settings::default(), Arc::clone(&membership));
         let none = Epoch(0);
         let mut leader = Leader::new(options(3), NOW, none, none, Zxid::ZERO);
         let follower = |id: i64| {

@@ -262,9 +262,8 @@ impl Config {
 impl QuorumConfig {
     fn options(&self, config: &Config, record_len_max: usize) -> server::options::EnsembleOptions {
         let (my_id, membership) = (ServerId(self.my_id), Arc::new(self.ensemble.clone()));
-        let tick = Duration::from_millis(u64::from(config.session.tick_ms));
         let dial_ticks = match self.connect_to_learner_master_limit {
-            0 => self.init_limit,
+            0 => self.zab.init_limit,
             limit => limit,
         };
         let defaults = server::options::EnsembleOptions::new(my_id, membership);
@@ -275,17 +274,13 @@ impl QuorumConfig {
                     standalone_enabled: self.standalone_enabled,
                     multi_address: self.multi_address,
                 },
-                tick_ms: config.session.tick_ms,
-                init_limit: self.init_limit,
-                sync_limit: self.sync_limit,
+                zab: self.zab,
                 notification_min_ms: u64::from(self.tuning.notification_min_ms),
                 notification_max_ms: u64::from(self.tuning.notification_max_ms),
-                epoch_wait_max_ms: self.tuning.epoch_wait_max_ms.map(u64::from),
                 read_only_mode: config.session.read_only_mode,
                 local_sessions: self.local_sessions,
                 local_session_upgrading: self.local_sessions_upgrading,
                 accept_unknown: self.tuning.accept_unknown,
-                force_snapshot_sync: self.tuning.force_snapshot_sync,
                 // Keep far more transactions in memory than Apache's default of 500. A learner that was away for a
                 // minute then gets a diff instead of a snapshot.
                 history: HistoryOptions {
@@ -304,7 +299,7 @@ impl QuorumConfig {
                 bind_tries_max: self.tuning.bind_tries_max,
                 connect_timeout: Duration::from_millis(u64::from(self.tuning.connect_timeout_ms)),
                 handshake_timeout: Duration::from_millis(self.tuning.handshake_timeout_ms),
-                dial_budget: tick * dial_ticks,
+                dial_budget: self.zab.ticks(dial_ticks),
                 dial_pause: Duration::from_millis(u64::from(self.tuning.dial_pause_ms)),
                 ..defaults.peers
             },
@@ -322,8 +317,8 @@ impl QuorumConfig {
     fn member_status(&self) -> MemberStatus {
         let own = self.own.addresses.first();
         MemberStatus {
-            init_limit: self.init_limit,
-            sync_limit: self.sync_limit,
+            init_limit: self.zab.init_limit,
+            sync_limit: self.zab.sync_limit,
             election_port: own.map_or(0, |address| address.election.port),
             quorum_port: own.map_or(0, |address| address.quorum.port),
             is_observer: self.peer_type == PeerType::Observer,
@@ -420,7 +415,10 @@ mod tests {
         let ensemble = options.ensemble.unwrap();
         assert_eq!(ensemble.peers.dial_budget, Duration::from_secs(7));
         assert_eq!(ensemble.peers.handshake_timeout, Duration::from_secs(3));
-        assert_eq!((ensemble.replica.tick_ms, ensemble.replica.init_limit, ensemble.replica.sync_limit), (1000, 7, 3));
+        assert_eq!(
+            (ensemble.replica.zab.tick_ms, ensemble.replica.zab.init_limit, ensemble.replica.zab.sync_limit),
+            (1000, 7, 3)
+        );
         assert_eq!((ensemble.replica.history.count_max, ensemble.replica.history.count_min), (600_000, 600_000));
         assert!(ensemble.replica.read_only_mode);
     }

@@ -9,6 +9,7 @@ use super::members::{MemberLines, Own};
 use super::notices::{Notice, NoticeKind};
 use super::settings::{Setting, Settings};
 use crate::quorum::{HostPort, Member, Membership, PeerType};
+use crate::zab;
 
 /// Additional settings of an ensemble member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,10 +30,8 @@ pub struct QuorumConfig {
     pub in_zoo_cfg: Option<Membership>,
     /// This server's id.
     pub my_id: i64,
-    /// `initLimit`, in ticks: the timeout for choosing an epoch and for synchronization.
-    pub init_limit: u32,
-    /// `syncLimit`, in ticks.
-    pub sync_limit: u32,
+    /// The settings for ZAB, including `initLimit` and `syncLimit`.
+    pub zab: zab::Settings,
     /// `connectToLearnerMasterLimit`, in ticks. If it is 0, `initLimit` applies.
     pub connect_to_learner_master_limit: u32,
     /// Whether this server is a participant or an observer. Its `server.N` line decides this.
@@ -76,18 +75,12 @@ pub struct QuorumTuning {
     pub notification_min_ms: u32,
     /// `fastleader.maxNotificationInterval`, milliseconds.
     pub notification_max_ms: u32,
-    /// `leader.maxTimeToWaitForEpoch`, in milliseconds. A new leader needs a quorum before it can choose its epoch. If
-    /// it still has none after this time, it steps down as soon as a voter starts another election. With `None`, only
-    /// the other timeouts apply.
-    pub epoch_wait_max_ms: Option<u32>,
     /// `leaderServes`: whether clients may connect to the leader.
     pub leader_serves: bool,
     /// `commitLogCount`: minimum number of transactions kept in memory for reconnecting learners.
     pub history_len: u32,
     /// Whether the leader accepts learners that are not in any configuration (`zoo.quorum.acceptUnknown`).
     pub accept_unknown: bool,
-    /// `forceSnapshotSync`: whether a leader synchronizes every learner by sending a snapshot.
-    pub force_snapshot_sync: bool,
 }
 
 impl QuorumTuning {
@@ -104,11 +97,9 @@ impl QuorumTuning {
             dial_pause_ms: natural(settings.lenient_int("leaderConnectDelayDuringRetryMs", 100), 100),
             notification_min_ms: positive(settings.lenient_int("fastleader.minNotificationInterval", 200), 200),
             notification_max_ms: positive(settings.lenient_int("fastleader.maxNotificationInterval", 60_000), 60_000),
-            epoch_wait_max_ms: u32::try_from(settings.lenient_int("leader.maxTimeToWaitForEpoch", -1)).ok(),
             leader_serves: settings.text("leaderServes").is_none_or(|setting| setting.value != "no"),
             history_len: positive(settings.lenient_int("commitLogCount", 500), 500).max(500),
             accept_unknown: settings.boolean("zoo.quorum.acceptUnknown", false)?,
-            force_snapshot_sync: settings.flag("forceSnapshotSync", false),
         };
         tuning.notification_max_ms = tuning.notification_max_ms.max(tuning.notification_min_ms);
         Ok(tuning)
@@ -141,8 +132,7 @@ const ENSEMBLE_KEYS: &[&str] = &[
 struct QuorumKeys {
     standalone_enabled: bool,
     stated_role: PeerType,
-    init_limit: u32,
-    sync_limit: u32,
+    zab: zab::Settings,
     connect_limit: u32,
     local_sessions: bool,
     local_sessions_upgrading: bool,
@@ -169,8 +159,13 @@ impl QuorumKeys {
         };
         // A negative limit counts as not set.
         let ticks = |number: Option<i32>| number.and_then(|number| u32::try_from(number).ok()).unwrap_or(0);
-        let init_limit = ticks(settings.int("initLimit", "use a number of ticks, e.g. 10")?);
-        let sync_limit = ticks(settings.int("syncLimit", "use a number of ticks, e.g. 5")?);
+        let zab = zab::Settings {
+            tick_ms,
+            init_limit: ticks(settings.int("initLimit", "use a number of ticks, e.g. 10")?),
+            sync_limit: ticks(settings.int("syncLimit", "use a number of ticks, e.g. 5")?),
+            epoch_wait_max_ms: u64::try_from(settings.lenient_int("leader.maxTimeToWaitForEpoch", -1)).ok(),
+            force_snapshot_sync: settings.flag("forceSnapshotSync", false),
+        };
         let connect_limit = ticks(settings.int("connectToLearnerMasterLimit", "use a number of ticks")?);
         let local_sessions = settings.boolean("localSessionsEnabled", false)?;
         let local_sessions_upgrading = settings.boolean("localSessionsUpgradingEnabled", false)?;
@@ -179,15 +174,14 @@ impl QuorumKeys {
         Ok(Self {
             standalone_enabled,
             stated_role,
-            init_limit,
-            sync_limit,
+            zab,
             connect_limit,
             local_sessions,
             local_sessions_upgrading,
             oracle,
             listen_on_all: settings.boolean("quorumListenOnAllIPs", false)?,
             ssl_quorum: settings.boolean("sslQuorum", false)?,
-            tuning: QuorumTuning::read(settings, u64::from(tick_ms) * u64::from(sync_limit))?,
+            tuning: QuorumTuning::read(settings, u64::from(tick_ms) * u64::from(zab.sync_limit))?,
             db_autocreate: settings.flag("db.autocreate", true),
         })
     }
@@ -202,7 +196,7 @@ impl QuorumKeys {
         own: Option<Own>,
     ) -> Result<(i64, Member), ConfigError> {
         let invalid = |problem: &str, advice: &str| Err(conflict(lines, problem, advice));
-        for (key, value) in [("initLimit", self.init_limit), ("syncLimit", self.sync_limit)] {
+        for (key, value) in [("initLimit", self.zab.init_limit), ("syncLimit", self.zab.sync_limit)] {
             if value == 0 {
                 return invalid(
                     &format!("an ensemble needs {key}"),
@@ -295,8 +289,7 @@ pub(super) fn read(
         config_files: members.files(settings, file),
         in_zoo_cfg: members.in_zoo_cfg.clone(),
         my_id,
-        init_limit: keys.init_limit,
-        sync_limit: keys.sync_limit,
+        zab: keys.zab,
         connect_to_learner_master_limit: keys.connect_limit,
         local_sessions: keys.local_sessions,
         local_sessions_upgrading: keys.local_sessions_upgrading,

@@ -427,7 +427,7 @@ impl Server {
             None => (None, None, None),
         };
 
-        let init_limit = member.as_ref().map_or(0, |member| member.init_limit);
+        let init_limit = member.as_ref().map_or(0, |member| member.zab.init_limit);
         let (replica, core) = build_replica(&options, member, recovered);
         let (senders, inboxes) = Senders::new(options.cores.shards.len());
         let disk_watch = Arc::new(DiskWatch::default());

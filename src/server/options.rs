@@ -11,7 +11,7 @@ use super::audit;
 use crate::admin;
 use crate::ids::ServerId;
 use crate::pipeline;
-use crate::quorum::{ChangeRules, Member, Membership};
+use crate::quorum::{Member, Membership};
 use crate::replica;
 use crate::rt::memory::Memory;
 use crate::rt::{clock, process};
@@ -19,7 +19,6 @@ use crate::storage;
 use crate::time::Instant;
 use crate::tls;
 use crate::tree;
-use crate::zab::HistoryOptions;
 
 /// Options of a complete server.
 #[derive(Clone, Debug)]
@@ -162,28 +161,7 @@ pub trait ConfigStore: fmt::Debug + Send + Sync {
 impl EnsembleOptions {
     /// Uses Apache's defaults, with `tickTime` 2000, `initLimit` 10 and `syncLimit` 5.
     pub fn new(my_id: ServerId, membership: Arc<Membership>) -> Self {
-        let replica = replica::EnsembleOptions {
-            my_id,
-            membership: membership.clone(),
-            last_seen: None,
-            change_rules: ChangeRules { standalone_enabled: true, multi_address: false },
-            tick_ms: 2000,
-            init_limit: 10,
-            sync_limit: 5,
-            notification_min_ms: 200,
-            notification_max_ms: 60_000,
-            finalize_wait_ms: 200,
-            epoch_wait_max_ms: None,
-            read_only_mode: false,
-            local_sessions: false,
-            local_session_upgrading: false,
-            accept_unknown: false,
-            force_snapshot_sync: false,
-            history: HistoryOptions::default(),
-            packet_bytes_max: storage::core::Options::default().record_len_max,
-            is_new: false,
-            data_folders: Vec::new(),
-        };
+        let replica = replica::EnsembleOptions::new(my_id, membership.clone());
         Self { replica, peers: PeerOptions::new(my_id, membership), config_store: None }
     }
 }

@@ -74,6 +74,7 @@
 mod history;
 mod leader;
 mod learner;
+mod settings;
 #[cfg(test)]
 mod tests;
 
@@ -92,6 +93,7 @@ pub use leader::{
     OUTSTANDING_BYTES_MAX, OUTSTANDING_MAX,
 };
 pub use learner::{Learner, LearnerAction, LearnerPhase, WAITING_BYTES_MAX};
+pub use settings::Settings;
 
 /// Identifies a connection to the quorum port. The caller assigns the numbers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -135,17 +137,13 @@ pub enum Strangers {
     Accepted,
 }
 
-/// Settings for leader and learner.
+/// What a leader or a learner needs to know when it starts.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// This server.
     pub my_id: ServerId,
-    /// `tickTime`, in milliseconds.
-    pub tick_ms: u64,
-    /// `initLimit`, in ticks: the timeout for choosing an epoch and for synchronization.
-    pub init_limit: u32,
-    /// `syncLimit`, in ticks: how long a synchronized peer may be silent.
-    pub sync_limit: u32,
+    /// The operator's settings.
+    pub settings: Settings,
     /// The active configuration.
     pub membership: Arc<Membership>,
     /// A newer configuration that was proposed and may already be committed (Apache's last seen verifier). While it is
@@ -154,18 +152,12 @@ pub struct Options {
     /// `reconfigEnabled`. If false, the server never adopts another configuration (ZOOKEEPER-3829). This is a copy of
     /// `pipeline::Options::reconfig_enabled`, which never changes at runtime.
     pub reconfig_enabled: bool,
-    /// `leader.maxTimeToWaitForEpoch`, in milliseconds. This setting lets a new leader stop waiting for a quorum before
-    /// initLimit ends. Once the leader has waited this long, it steps down if any voter starts a new election. With
-    /// `None`, the leader ignores such elections and waits up to initLimit.
-    pub max_time_to_wait_for_epoch_ms: Option<u64>,
     /// How long an elected leader waits for a quorum of servers to report their accepted epochs, in milliseconds. The
     /// wait never exceeds initLimit. The servers that voted for this leader normally connect at once. If they do not
     /// connect, their votes were stale, and they may have another leader by now.
     pub epoch_patience_ms: u64,
     /// For a leader: how to treat servers that are in no configuration.
     pub strangers: Strangers,
-    /// For a leader: whether to synchronize every learner by sending a snapshot (`zookeeper.forceSnapshotSync`).
-    pub force_snapshot_sync: bool,
     /// For a learner: whether to force the leader to send a snapshot. The learner then hides its own history from the
     /// leader. Set this flag when you reconnect to the same leader after a [`LearnerAction::Abandon`] that asked for a
     /// snapshot.
@@ -197,21 +189,16 @@ pub struct Options {
 }
 
 impl Options {
-    /// Creates options with Apache's defaults: a tick of 2000 ms, an `initLimit` of 10 ticks and a `syncLimit` of 5
-    /// ticks.
-    pub const fn new(my_id: ServerId, membership: Arc<Membership>) -> Self {
+    /// Creates the options of a server that has all of its data and no pending reconfiguration.
+    pub const fn new(my_id: ServerId, settings: Settings, membership: Arc<Membership>) -> Self {
         Self {
             my_id,
-            tick_ms: 2000,
-            init_limit: 10,
-            sync_limit: 5,
+            settings,
             membership,
             last_seen: None,
             reconfig_enabled: false,
-            max_time_to_wait_for_epoch_ms: None,
             epoch_patience_ms: u64::MAX,
             strangers: Strangers::Accepted,
-            force_snapshot_sync: false,
             want_snapshot: false,
             record_bytes_max: usize::MAX,
             reported_epoch: Epoch(0),
@@ -223,12 +210,8 @@ impl Options {
         }
     }
 
-    fn init_timeout(&self) -> Duration {
-        Duration::from_millis(self.tick_ms * u64::from(self.init_limit))
-    }
-
     fn epoch_patience(&self) -> Duration {
-        Duration::from_millis(self.epoch_patience_ms).min(self.init_timeout())
+        Duration::from_millis(self.epoch_patience_ms).min(self.settings.init_timeout())
     }
 
     /// The length of the read lease, one and a half ticks. A member answers reads for this long after its state was
@@ -239,11 +222,7 @@ impl Options {
     /// The leader's lease lasts 1.5 ticks, and a learner's lease ends at most 0.25 ticks later. The total of 1.75 ticks
     /// is within that limit.
     fn lease(&self) -> Duration {
-        Duration::from_millis(self.tick_ms * 3 / 2)
-    }
-
-    fn sync_timeout(&self) -> Duration {
-        Duration::from_millis(self.tick_ms * u64::from(self.sync_limit))
+        Duration::from_millis(u64::from(self.settings.tick_ms) * 3 / 2)
     }
 
     /// Whether `server` is a voter in the committed or the proposed configuration.

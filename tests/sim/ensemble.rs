@@ -13,7 +13,7 @@ use zoo_server::storage::log::read_between;
 use zoo_server::tree::Version;
 use zoo_server::wire::quorum::put_committed;
 use zoo_server::wire::quorum::{LearnerInfo, PacketType, QuorumPacket};
-use zoo_server::zab::HistoryOptions;
+use zoo_server::zab::{self, HistoryOptions};
 
 use crate::cuts::own_membership;
 use crate::network::{End, server_id};
@@ -31,26 +31,21 @@ pub const SYNC_LIMIT: u32 = 5;
 /// A server's ensemble options.
 pub fn options(plan: &Plan, server: usize) -> EnsembleOptions {
     EnsembleOptions {
-        my_id: server_id(server),
-        membership: Arc::new(own_membership(plan, server)),
-        last_seen: None,
         change_rules: ChangeRules { standalone_enabled: !plan.cuts_reconfigurations, multi_address: false },
-        tick_ms: plan.tick_ms,
-        init_limit: INIT_LIMIT,
-        sync_limit: SYNC_LIMIT,
+        zab: zab::Settings {
+            tick_ms: plan.tick_ms,
+            init_limit: INIT_LIMIT,
+            sync_limit: SYNC_LIMIT,
+            epoch_wait_max_ms: None,
+            force_snapshot_sync: plan.force_snapshot_sync,
+        },
         notification_min_ms: 100,
         notification_max_ms: 1600,
         finalize_wait_ms: plan.finalize_wait_ms,
-        epoch_wait_max_ms: None,
-        read_only_mode: false,
-        local_sessions: false,
-        local_session_upgrading: false,
-        accept_unknown: false,
-        force_snapshot_sync: plan.force_snapshot_sync,
         history: history_options(plan),
         packet_bytes_max: 1 << 20,
         is_new: plan.sabotage == Some(Sabotage::VoteOfTheWiped),
-        data_folders: Vec::new(),
+        ..EnsembleOptions::new(server_id(server), Arc::new(own_membership(plan, server)))
     }
 }
 

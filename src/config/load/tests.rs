@@ -362,7 +362,7 @@ fn complete_ensemble_configuration_is_loaded() {
     let zoo = zoo.file("data/myid", "2");
     let config = zoo.load().unwrap();
     let quorum = config.quorum.as_ref().unwrap();
-    assert_eq!((quorum.my_id, quorum.init_limit, quorum.sync_limit), (2, 10, 5));
+    assert_eq!((quorum.my_id, quorum.zab.init_limit, quorum.zab.sync_limit), (2, 10, 5));
     assert_eq!((quorum.ensemble.participants().count(), quorum.ensemble.observers().count()), (2, 1));
     assert!(quorum.local_sessions);
     assert_eq!(quorum.peer_type, PeerType::Participant);
@@ -376,7 +376,7 @@ fn complete_ensemble_configuration_is_loaded() {
         (200, 60_000, 100)
     );
     assert_eq!((quorum.tuning.leader_serves, quorum.listen_on_all, quorum.db_autocreate), (true, false, true));
-    assert_eq!((quorum.tuning.epoch_wait_max_ms, quorum.tuning.history_len), (None, 500));
+    assert_eq!((quorum.zab.epoch_wait_max_ms, quorum.tuning.history_len), (None, 500));
     assert!(!quorum.tuning.accept_unknown);
 }
 
@@ -421,7 +421,7 @@ fn ensemble_keys_take_effect() {
         (9, 10, 11)
     );
     assert_eq!((quorum.tuning.leader_serves, quorum.listen_on_all, quorum.db_autocreate), (false, true, false));
-    assert_eq!((quorum.tuning.epoch_wait_max_ms, quorum.tuning.history_len), (Some(12), 5000));
+    assert_eq!((quorum.zab.epoch_wait_max_ms, quorum.tuning.history_len), (Some(12), 5000));
     assert_eq!((quorum.multi_address, quorum.connect_to_learner_master_limit), (true, 13));
     assert!(quorum.tuning.accept_unknown);
     assert_eq!(quorum.peer_type, PeerType::Observer);

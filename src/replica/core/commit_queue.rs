@@ -94,14 +94,16 @@ impl CommitQueue {
         awaits_configuration: bool,
         snapshot_sessions: Option<SessionList>,
     ) {
+        let (uncommitted, unconfirmed_syncs) = (batch.last(), batch.unconfirmed_syncs());
+        let (segments, made) = batch.into_parts();
         self.batches.push_back(InFlight {
-            uncommitted: batch.last,
-            segments: batch.segments,
-            unconfirmed_syncs: batch.unconfirmed_syncs,
+            uncommitted,
+            segments,
+            unconfirmed_syncs,
             awaits_configuration,
             snapshot_sessions,
             launched: now,
-            made: batch.made,
+            made,
         });
     }
 

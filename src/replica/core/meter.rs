@@ -107,12 +107,12 @@ impl Meter {
 
     /// Records how long the requests of a batch were queued. Called when the batch is closed.
     pub(super) fn record_launched(&mut self, now: Instant, batch: &Sealed) {
-        for (age, count) in batch.handed.ages(now) {
+        for (age, count) in batch.handed().ages(now) {
             self.stats.stages.record_n(Stage::Queue, age, count);
         }
-        if batch.records > 0 {
-            self.stats.queues.batched.record(batch.records);
-            self.stats.queues.changes += batch.segments.iter().map(|segment| segment.changes.len() as u64).sum::<u64>();
+        if batch.records() > 0 {
+            self.stats.queues.batched.record(batch.records());
+            self.stats.queues.changes += batch.changes();
         }
     }
 

@@ -55,16 +55,42 @@ struct OpenSegment {
 /// A batch that accepts no more writes. This struct holds the batch's responses, changes and bookkeeping, but not its
 /// log records.
 pub(super) struct Sealed {
+    last: Option<Zxid>,
+    records: u64,
+    segments: Vec<Segment>,
+    unconfirmed_syncs: u32,
+    handed: Moments,
+    made: Moments,
+}
+
+impl Sealed {
     /// The last record's zxid.
-    pub(super) last: Option<Zxid>,
-    pub(super) records: u64,
-    pub(super) segments: Vec<Segment>,
+    pub(super) const fn last(&self) -> Option<Zxid> {
+        self.last
+    }
+
+    pub(super) const fn records(&self) -> u64 {
+        self.records
+    }
+
+    pub(super) fn changes(&self) -> u64 {
+        self.segments.iter().map(|segment| segment.changes.len() as u64).sum()
+    }
+
     /// The number of `sync` requests that wait for a quorum to confirm that this server is still the leader.
-    pub(super) unconfirmed_syncs: u32,
+    pub(super) const fn unconfirmed_syncs(&self) -> u32 {
+        self.unconfirmed_syncs
+    }
+
     /// The times at which the shards passed the batch's requests to the replica.
-    pub(super) handed: Moments,
-    /// The times at which the batch's records were created.
-    pub(super) made: Moments,
+    pub(super) const fn handed(&self) -> &Moments {
+        &self.handed
+    }
+
+    /// Returns the batch's segments, and the times at which its records were created.
+    pub(super) fn into_parts(self) -> (Vec<Segment>, Moments) {
+        (self.segments, self.made)
+    }
 }
 
 impl OpenSegment {

@@ -50,10 +50,20 @@ pub(crate) struct Core {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Launch {
     /// Whether the server creates or forwards writes. The server takes snapshots only if this is true.
-    pub(crate) takes_writes: bool,
+    takes_writes: bool,
     /// Whether the batch contains the response to a reconfiguration. Such a batch is not published until
     /// [`Core::release_configuration`] is called.
-    pub(crate) awaits_configuration: bool,
+    awaits_configuration: bool,
+}
+
+impl Launch {
+    pub(crate) const fn new(takes_writes: bool) -> Self {
+        Self { takes_writes, awaits_configuration: false }
+    }
+
+    pub(crate) const fn awaiting_configuration(self, awaits_configuration: bool) -> Self {
+        Self { awaits_configuration, ..self }
+    }
 }
 
 /// The constructor, and access to the core's components.
@@ -228,7 +238,7 @@ impl Core {
         let (batch, log) = self.open.seal(version);
         self.meter.record_launched(self.now.instant, &batch);
         if let Some(log) = log {
-            self.append(log, batch.records);
+            self.append(log, batch.records());
         }
         // Check whether a snapshot is due, even if the batch has no log records. A learner's batches never contain any,
         // because its records reach the log separately. If such batches were skipped here, a learner would never take a
@@ -245,7 +255,7 @@ impl Core {
     pub(crate) fn append_unanswered(&mut self) {
         let version = self.freeze_segment_version();
         if let (batch, Some(log)) = self.open.seal(version) {
-            self.append(log, batch.records);
+            self.append(log, batch.records());
         }
     }
 

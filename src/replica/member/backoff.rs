@@ -39,7 +39,8 @@ impl Backoff {
 
     /// How long an elected leader waits for a quorum to connect, in milliseconds.
     pub(super) fn epoch_patience_ms(&self, options: &MemberOptions) -> u64 {
-        (EPOCH_PATIENCE_TICKS * u64::from(options.tick_ms)).saturating_mul(2_u64.saturating_pow(self.failed_terms))
+        (EPOCH_PATIENCE_TICKS * u64::from(options.zab().tick_ms))
+            .saturating_mul(2_u64.saturating_pow(self.failed_terms))
     }
 
     /// Returns the backoff before connecting to a leader. The first retries are immediate, because the leader may still
@@ -51,6 +52,6 @@ impl Backoff {
     /// flooding the leader and the log output.
     pub(super) fn pause_before_dial(&self, options: &MemberOptions) -> Option<Duration> {
         let doublings = self.failed_joins.checked_sub(FAILED_JOINS_FREE)?.min(DIAL_DOUBLINGS_MAX);
-        Some((DIAL_PAUSE * 2_u32.pow(doublings)).min(options.ticks(options.init_limit) / 8))
+        Some((DIAL_PAUSE * 2_u32.pow(doublings)).min(options.zab().init_timeout() / 8))
     }
 }

@@ -75,7 +75,7 @@ impl Context<'_> {
 
     /// The policy for servers that are in no configuration.
     pub(super) fn strangers(&self) -> Strangers {
-        match (self.options.accept_unknown, self.is_reconfig_enabled()) {
+        match (self.options.accept_unknown(), self.is_reconfig_enabled()) {
             (true, _) => Strangers::Accepted,
             (false, true) => Strangers::Joining,
             (false, false) => Strangers::Refused,

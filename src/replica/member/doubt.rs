@@ -25,7 +25,7 @@ use crate::storage::epochs::{EpochChange, Epochs};
 pub(super) fn is_doubtful(options: &MemberOptions, epochs: Epochs, log_end: Zxid) -> bool {
     // Ignore acceptedEpoch: even an empty member may have accepted an epoch, from a leader that then failed to start.
     let is_empty = epochs.current == Epoch(0) && log_end == Zxid::ZERO;
-    !options.is_new && (epochs.in_doubt || is_empty)
+    !options.is_new() && (epochs.in_doubt || is_empty)
 }
 
 pub(super) fn is_in_doubt(cx: &Context<'_>) -> bool {
@@ -41,9 +41,9 @@ fn has_past(vote: &Vote) -> bool {
 /// Updates the in-doubt mark on disk before this member starts to lead or follow. A member that was elected leader
 /// removes its mark. A member without data saves the mark if the elected leader has data.
 pub(super) fn update_mark_after_election(cx: &mut Context<'_>, outcome: &Outcome) {
-    let (is_leader, is_marked) = (outcome.leader == cx.options.my_id, cx.disk.epochs().in_doubt);
+    let (is_leader, is_marked) = (outcome.leader == cx.options.my_id(), cx.disk.epochs().in_doubt);
     if is_leader && is_marked {
-        if !cx.options.is_new {
+        if !cx.options.is_new() {
             tracing::warn!(
                 target: "ensemble",
                 "this member was elected leader but may have lost acknowledged writes; no other voter reported newer \

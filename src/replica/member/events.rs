@@ -44,7 +44,7 @@ fn handle_report(role: &mut Role, cx: &mut Context<'_>, report: &Report) -> Step
         Report::EpochsSaved => handle_epochs_saved(role, cx),
         Report::EpochsFailed { .. } => return handle_epochs_failed(role, cx),
         Report::TruncateImpossible { .. } => return handle_truncate_impossible(role, cx),
-        Report::Kept { .. } => advice::log_kept_files(&cx.options.data_folders),
+        Report::Kept { .. } => advice::log_kept_files(cx.options.data_folders()),
         Report::Installed { zxid } => handle_installed(role, cx, zxid),
         Report::InstallFailed { zxid, .. } => handle_install_failed(role, cx, zxid),
         // `Replica` handles snapshot reports itself, because they are the same for standalone servers and members.

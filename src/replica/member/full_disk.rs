@@ -11,8 +11,6 @@
 //! A leader cannot know whether the other members have disk space. If all members share one full disk, each becomes
 //! leader and steps down in turn, at growing intervals.
 
-use std::time::Duration;
-
 use super::options::MemberOptions;
 use crate::time::Instant;
 
@@ -92,9 +90,8 @@ impl FullDisk {
     /// Makes this server sit out elections for a while. The period runs to its end, even if the log has free space
     /// again sooner.
     pub(super) fn abstain(&mut self, now: Instant, options: &MemberOptions) {
-        let election = Duration::from_millis(options.finalize_wait_ms);
-        let first = options.ticks(ABSTENTION_TICKS).max(election * ABSTENTION_ELECTIONS);
-        let last = options.ticks(options.init_limit.saturating_mul(2)).max(first);
+        let first = options.ticks(ABSTENTION_TICKS).max(options.finalize_wait() * ABSTENTION_ELECTIONS);
+        let last = options.ticks(options.zab().init_limit.saturating_mul(2)).max(first);
         self.abstains_until = Some(now + first.saturating_mul(2_u32.saturating_pow(self.abstained)).min(last));
         self.abstained = self.abstained.saturating_add(1);
         self.is_for_log = false;

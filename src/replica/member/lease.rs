@@ -74,7 +74,7 @@ impl Lease {
         if self.until > Instant(0) && now > self.until + options.ticks(1) {
             self.gap_start.get_or_insert(self.until);
         }
-        let is_open = self.gap_start.is_some_and(|start| now <= start + options.ticks(options.sync_limit));
+        let is_open = self.gap_start.is_some_and(|start| now <= start + options.zab().sync_timeout());
         if is_open { Gap::Open } else { Gap::None }
     }
 
@@ -94,6 +94,6 @@ impl Lease {
     /// Stores the time of an event, and returns whether this process was suspended since the previous event. A running
     /// member handles several events per tick, so a gap of more than half a tick means that it was suspended.
     pub(super) fn note_event(&mut self, now: Instant, options: &MemberOptions) -> bool {
-        now.since(std::mem::replace(&mut self.last_event, now)).as_millis() > u128::from(options.tick_ms / 2)
+        now.since(std::mem::replace(&mut self.last_event, now)).as_millis() > u128::from(options.zab().tick_ms / 2)
     }
 }

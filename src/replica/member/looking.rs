@@ -72,7 +72,7 @@ impl Looking {
     pub(super) fn check_deadlines(&mut self, cx: &mut Context<'_>) {
         let waited = cx.now().since(self.since);
         let patience = cx.options.ticks(1).max(READ_ONLY_PATIENCE_MIN);
-        if cx.options.read_only_mode && !self.is_read_only && waited >= patience {
+        if cx.options.read_only_mode() && !self.is_read_only && waited >= patience {
             self.enter_read_only(cx.core);
         }
         if !self.has_logged_wait && waited >= cx.options.ticks(WAIT_TICKS) {
@@ -127,7 +127,7 @@ impl Looking {
 fn take_designated(cx: &mut Context<'_>) -> Option<ServerId> {
     let leader = cx.handover.take_designated()?;
     // A member whose history is in doubt does not lead, even if a leader designates it.
-    let may_lead = leader != cx.options.my_id || !doubt::is_in_doubt(cx);
+    let may_lead = leader != cx.options.my_id() || !doubt::is_in_doubt(cx);
     (may_lead && cx.configurations.active().is_participant(leader)).then_some(leader)
 }
 

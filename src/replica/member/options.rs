@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use crate::ids::ServerId;
 use crate::quorum::{ChangeRules, Membership};
-use crate::zab::HistoryOptions;
+use crate::storage;
+use crate::zab::{self, HistoryOptions};
 
 /// Ensemble settings, filled in by `config`.
 #[derive(Clone, Debug)]
@@ -20,12 +21,8 @@ pub struct EnsembleOptions {
     pub last_seen: Option<Arc<Membership>>,
     /// Rules that every configuration must satisfy.
     pub change_rules: ChangeRules,
-    /// `tickTime`, milliseconds.
-    pub tick_ms: u32,
-    /// `initLimit`: ticks that a learner may take to connect and synchronize.
-    pub init_limit: u32,
-    /// `syncLimit`: ticks after which a silent peer times out.
-    pub sync_limit: u32,
+    /// The settings for ZAB, including the tick and the timeouts.
+    pub zab: zab::Settings,
     /// The initial delay before an election vote is resent, in milliseconds (`fastleader.minNotificationInterval`).
     pub notification_min_ms: u64,
     /// The maximum delay before an election vote is resent, in milliseconds (`fastleader.maxNotificationInterval`).
@@ -33,10 +30,6 @@ pub struct EnsembleOptions {
     /// `finalizeWait`, in milliseconds. Once a quorum agrees with this server's vote, the server waits this long in
     /// case a better vote arrives.
     pub finalize_wait_ms: u64,
-    /// `leader.maxTimeToWaitForEpoch`, in milliseconds. A new leader needs a quorum before it can choose its epoch. If
-    /// it still has none after this time, it steps down as soon as a voter starts another election. With `None`, only
-    /// the other timeouts apply.
-    pub epoch_wait_max_ms: Option<u64>,
     /// `readonlymode.enabled`: whether this server serves read-only clients while it has no leader.
     pub read_only_mode: bool,
     /// `localSessionsEnabled`: whether new sessions are local, that is, known only to the server that created them.
@@ -48,8 +41,6 @@ pub struct EnsembleOptions {
     /// If this is false, such servers can follow only when `reconfigEnabled` is set, so that a reconfiguration can add
     /// them. The leader then does not trust what they report about their clients.
     pub accept_unknown: bool,
-    /// `forceSnapshotSync`: whether a leader always sends a snapshot.
-    pub force_snapshot_sync: bool,
     /// Limits on how many committed transactions the server keeps in memory. A leader uses these transactions to
     /// synchronize learners that reconnect.
     pub history: HistoryOptions,
@@ -62,46 +53,89 @@ pub struct EnsembleOptions {
     pub data_folders: Vec<PathBuf>,
 }
 
-/// The part of [`EnsembleOptions`] that a running member needs. These values never change.
+impl EnsembleOptions {
+    /// Uses Apache's defaults, with `tickTime` 2000, `initLimit` 10 and `syncLimit` 5.
+    pub fn new(my_id: ServerId, membership: Arc<Membership>) -> Self {
+        Self {
+            my_id,
+            membership,
+            last_seen: None,
+            change_rules: ChangeRules { standalone_enabled: true, multi_address: false },
+            zab: zab::Settings::default(),
+            notification_min_ms: 200,
+            notification_max_ms: 60_000,
+            finalize_wait_ms: 200,
+            read_only_mode: false,
+            local_sessions: false,
+            local_session_upgrading: false,
+            accept_unknown: false,
+            history: HistoryOptions::default(),
+            packet_bytes_max: storage::core::Options::default().record_len_max,
+            is_new: false,
+            data_folders: Vec::new(),
+        }
+    }
+}
+
+/// The view of [`EnsembleOptions`] that a running member has. It offers only the values that never change. So nobody
+/// can mistake the configuration from the startup for the current one.
 pub(crate) struct MemberOptions {
-    pub(super) my_id: ServerId,
-    pub(super) change_rules: ChangeRules,
-    pub(super) tick_ms: u32,
-    pub(super) init_limit: u32,
-    pub(super) sync_limit: u32,
-    pub(super) finalize_wait_ms: u64,
-    pub(super) epoch_wait_max_ms: Option<u64>,
-    pub(super) read_only_mode: bool,
-    pub(super) accept_unknown: bool,
-    pub(super) force_snapshot_sync: bool,
-    pub(super) packet_bytes_max: usize,
-    pub(super) is_new: bool,
-    pub(super) data_folders: Vec<PathBuf>,
-    /// The replica's seed, which is drawn at random at each start.
-    pub(super) seed: u64,
+    options: EnsembleOptions,
+    seed: u64,
 }
 
 impl MemberOptions {
-    pub(super) fn new(options: EnsembleOptions, seed: u64) -> Self {
-        Self {
-            my_id: options.my_id,
-            change_rules: options.change_rules,
-            tick_ms: options.tick_ms,
-            init_limit: options.init_limit,
-            sync_limit: options.sync_limit,
-            finalize_wait_ms: options.finalize_wait_ms,
-            epoch_wait_max_ms: options.epoch_wait_max_ms,
-            read_only_mode: options.read_only_mode,
-            accept_unknown: options.accept_unknown,
-            force_snapshot_sync: options.force_snapshot_sync,
-            packet_bytes_max: options.packet_bytes_max,
-            is_new: options.is_new,
-            data_folders: options.data_folders,
-            seed,
-        }
+    pub(super) const fn new(options: EnsembleOptions, seed: u64) -> Self {
+        Self { options, seed }
     }
 
-    pub(super) fn ticks(&self, count: u32) -> Duration {
-        Duration::from_millis(u64::from(self.tick_ms)) * count
+    pub(super) const fn my_id(&self) -> ServerId {
+        self.options.my_id
+    }
+
+    pub(super) const fn change_rules(&self) -> ChangeRules {
+        self.options.change_rules
+    }
+
+    pub(super) const fn zab(&self) -> &zab::Settings {
+        &self.options.zab
+    }
+
+    pub(super) const fn ticks(&self, count: u32) -> Duration {
+        self.options.zab.ticks(count)
+    }
+
+    pub(super) const fn finalize_wait(&self) -> Duration {
+        Duration::from_millis(self.options.finalize_wait_ms)
+    }
+
+    pub(super) const fn read_only_mode(&self) -> bool {
+        self.options.read_only_mode
+    }
+
+    pub(super) const fn accept_unknown(&self) -> bool {
+        self.options.accept_unknown
+    }
+
+    pub(super) const fn packet_bytes_max(&self) -> usize {
+        self.options.packet_bytes_max
+    }
+
+    pub(super) const fn is_new(&self) -> bool {
+        self.options.is_new
+    }
+
+    pub(super) fn data_folders(&self) -> &[PathBuf] {
+        &self.options.data_folders
+    }
+
+    /// The replica's seed, which is drawn at random at each start.
+    pub(super) const fn seed(&self) -> u64 {
+        self.seed
+    }
+
+    #[cfg(test)]
+    pub(super) const fn all_mut(&mut self) -> &mut EnsembleOptions {
+        &mut self.options
     }
 }

@@ -83,7 +83,7 @@ fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>
         return None;
     }
     let (members, version) = (recovered.to_text().replace('\n', " "), recovered.version);
-    if source == DataSource::Disk && newest.has_moved(cx.options.my_id, &recovered) {
+    if source == DataSource::Disk && newest.has_moved(cx.options.my_id(), &recovered) {
         tracing::warn!(
             target: "ensemble",
             znode_members = %members,

@@ -24,7 +24,7 @@ pub(super) fn install_snapshot(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded
     let source = Box::new(ImageSource::new(version, sessions).over_another_history(is_foreign));
     // The new log needs a unique id, so hash the zxid and the current time with this process's random seed. Other
     // processes have other seeds, and this process never starts two snapshot installations at the same instant.
-    let log_id = foldhash::quality::FixedState::with_seed(cx.options.seed).hash_one((zxid.0, cx.now().0));
+    let log_id = foldhash::quality::FixedState::with_seed(cx.options.seed()).hash_one((zxid.0, cx.now().0));
     cx.disk.install(cx.core, zxid, source, log_id);
 }
 

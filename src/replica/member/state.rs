@@ -302,7 +302,7 @@ impl Member {
 
     /// The number of voters that have synchronized with this leader, including the leader itself.
     pub(crate) fn synced_voters(&self) -> Option<u64> {
-        let is_synced = |id| id == self.options.my_id || self.learners().any(|own| own.server == id && own.synced);
+        let is_synced = |id| id == self.options.my_id() || self.learners().any(|own| own.server == id && own.synced);
         let voters = self.configurations.active().participants();
         self.leading().map(|_| voters.filter(|voter| is_synced(voter.id)).count() as u64)
     }
@@ -329,7 +329,7 @@ impl Member {
         match &self.role {
             Role::Settling | Role::Looking(_) => report,
             Role::Leading(leading) => {
-                leading.complete_report(EnsembleReport { leader: Some(self.options.my_id), ..report })
+                leading.complete_report(EnsembleReport { leader: Some(self.options.my_id()), ..report })
             }
             Role::Following(following) => following.complete_report(report),
         }
@@ -354,7 +354,7 @@ impl Member {
         &self.configurations
     }
 
-    pub(super) const fn options_mut(&mut self) -> &mut MemberOptions {
-        &mut self.options
+    pub(super) const fn options_mut(&mut self) -> &mut EnsembleOptions {
+        self.options.all_mut()
     }
 }

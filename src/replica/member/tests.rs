@@ -15,7 +15,7 @@ use super::{EnsembleOptions, Member};
 use crate::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};
 use crate::latency::{Milestone, Stage};
 use crate::pipeline::{self, Pipeline};
-use crate::quorum::{ChangeRules, Membership};
+use crate::quorum::Membership;
 use crate::replica::batch::ReplyKind;
 use crate::replica::event::{Action, DialId, Event, Now, Options};
 use crate::replica::message::{Connect, ConnectionId, Question, ShardBatch, ShardItem, Standing, ToShard, Write};
@@ -110,26 +110,9 @@ fn replica_from(
         seed: 1 + now.instant.0,
     };
     let ensemble = EnsembleOptions {
-        my_id: ServerId(id),
-        membership: membership.clone(),
-        last_seen: None,
-        change_rules: ChangeRules { standalone_enabled: true, multi_address: false },
-        tick_ms: 2000,
-        init_limit: 10,
-        sync_limit: 5,
-        notification_min_ms: 200,
-        notification_max_ms: 60_000,
-        finalize_wait_ms: 200,
-        epoch_wait_max_ms: None,
         read_only_mode: true,
-        local_sessions: false,
-        local_session_upgrading: false,
-        accept_unknown: false,
-        force_snapshot_sync: false,
-        history: HistoryOptions::default(),
         packet_bytes_max: 1 << 20,
-        is_new: false,
-        data_folders: Vec::new(),
+        ..EnsembleOptions::new(ServerId(id), membership.clone())
     };
     let history = History::new(HistoryOptions::default(), zxid);
     Replica::join(options, ensemble, pipeline, epochs, history, now)

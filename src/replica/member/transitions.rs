@@ -39,7 +39,7 @@ pub(super) fn take_role(role: &mut Role, cx: &mut Context<'_>, outcome: &Outcome
     cx.stats.record_election_ms(took_ms);
     cx.disk.begin_role();
     doubt::update_mark_after_election(cx, outcome);
-    cx.handover.note_outcome(outcome, cx.options.my_id);
+    cx.handover.note_outcome(outcome, cx.options.my_id());
     // A member that has refused to follow a leader must not help any leader to establish a new epoch. A learner that
     // requests a snapshot does not count towards the quorum for a new epoch. So such a member always requests a
     // snapshot.
@@ -56,16 +56,11 @@ pub(super) fn take_role(role: &mut Role, cx: &mut Context<'_>, outcome: &Outcome
 }
 
 fn zab_options(cx: &Context<'_>, outcome: &Outcome, want_snapshot: bool) -> zab::Options {
-    let mut options = zab::Options::new(cx.options.my_id, cx.configurations.active().clone());
+    let mut options = zab::Options::new(cx.options.my_id(), *cx.options.zab(), cx.configurations.active().clone());
     options.last_seen = cx.configurations.last_seen().cloned();
-    options.tick_ms = u64::from(cx.options.tick_ms);
-    options.init_limit = cx.options.init_limit;
-    options.sync_limit = cx.options.sync_limit;
-    options.max_time_to_wait_for_epoch_ms = cx.options.epoch_wait_max_ms;
     options.epoch_patience_ms = cx.backoff.epoch_patience_ms(cx.options);
     options.reconfig_enabled = cx.is_reconfig_enabled();
     options.strangers = cx.strangers();
-    options.force_snapshot_sync = cx.options.force_snapshot_sync;
     let epochs = cx.disk.epochs();
     options.history = epochs.history;
     // A restored member has currentEpoch 0 until it joins a leader. A member that loses records can also return to
@@ -77,7 +72,7 @@ fn zab_options(cx: &Context<'_>, outcome: &Outcome, want_snapshot: bool) -> zab:
     options.record_bytes_max = cx.core.pipeline().record_len_max();
     options.reported_epoch = outcome.reported_epoch;
     // Whether this member counts towards the quorum that establishes the leader's epoch.
-    options.is_counted = !doubt::is_in_doubt(cx) || outcome.supporters.contains(&cx.options.my_id);
+    options.is_counted = !doubt::is_in_doubt(cx) || outcome.supporters.contains(&cx.options.my_id());
     options
 }
 
@@ -102,7 +97,8 @@ pub(super) fn step_down(role: &mut Role, cx: &mut Context<'_>, decision: StepDow
     }
     // A voter with a full disk sits out the next election. Skip this if the next leader is already designated, because
     // no election takes place then.
-    let would_vote = cx.configurations.active().is_participant(cx.options.my_id) && cx.handover.designated().is_none();
+    let would_vote =
+        cx.configurations.active().is_participant(cx.options.my_id()) && cx.handover.designated().is_none();
     if would_vote && cx.full_disk.abstain_if_log_is_full(cx.now(), cx.options) {
         cx.election.abstain();
     }

@@ -109,7 +109,7 @@ impl Standalone {
 
     fn launch(&mut self, core: &mut Core) {
         self.gathering.release();
-        core.launch(Launch { takes_writes: true, awaits_configuration: false });
+        core.launch(Launch::new(true));
     }
 
     pub(crate) fn timer(&self) -> Option<Instant> {

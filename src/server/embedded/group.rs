@@ -194,8 +194,8 @@ impl Node {
         options.storage.segment_len = settings.segment_len;
         if let Some((id, membership)) = &self.member {
             let mut ensemble = EnsembleOptions::new(*id, membership.clone());
-            ensemble.replica.tick_ms = tick_ms.into();
-            ensemble.peers.dial_budget = Duration::from_millis(tick_ms.into()) * ensemble.replica.init_limit;
+            ensemble.replica.zab.tick_ms = tick_ms.into();
+            ensemble.peers.dial_budget = ensemble.replica.zab.init_timeout();
             options.server_id = *id;
             options.ensemble = Some(ensemble);
         }

@@ -141,7 +141,7 @@ impl Leader {
 
     pub(super) fn accepted_is_saved(&mut self, now: Instant) {
         self.phase = LeaderPhase::CollectingAcks;
-        self.phase_deadline = now + self.options.init_timeout();
+        self.phase_deadline = now + self.options.settings.init_timeout();
         self.electing.insert(self.options.my_id);
         let waiting: Vec<_> = self.links_in(Handshake::AwaitEpoch);
         for id in waiting {
@@ -154,7 +154,7 @@ impl Leader {
     fn say_epoch(&mut self, now: Instant, id: LinkId) {
         let info = self.options.key.add_to(PacketType::LEADERINFO, LeaderInfo::to_bytes(self.options.history));
         self.send(id, QuorumPacket::with_data(PacketType::LEADERINFO, self.start_of_epoch(), info));
-        let deadline = now + self.options.init_timeout();
+        let deadline = now + self.options.settings.init_timeout();
         if let Some(link) = self.links.get_mut(&id) {
             link.stage = Handshake::AwaitAckEpoch;
             link.deadline = deadline;
@@ -244,7 +244,7 @@ impl Leader {
             return false;
         }
         self.phase = LeaderPhase::SavingCurrent;
-        self.phase_deadline = now + self.options.init_timeout();
+        self.phase_deadline = now + self.options.settings.init_timeout();
         self.name_first_configuration();
         self.last_proposed = self.start_of_epoch();
         self.committed = self.start_of_epoch();
@@ -268,7 +268,7 @@ impl Leader {
             return Err(format!("received {:?} instead of the ACK of NEWLEADER", packet.kind));
         }
         let (start, last_proposed) = (self.start_of_epoch(), self.last_proposed);
-        let (deadline, alive) = (now + self.sync_timeout, self.tick + u64::from(self.options.sync_limit));
+        let (deadline, alive) = (now + self.sync_timeout, self.tick + u64::from(self.options.settings.sync_limit));
         let link = self.links.get_mut(&id).expect("packet() checked that the link exists");
         if packet.zxid != start {
             if packet.zxid.counter() == 0 {
@@ -338,7 +338,7 @@ impl Leader {
     /// only while the leader still waits for a quorum so that it can choose its epoch. If that wait has already
     /// exceeded `leader.maxTimeToWaitForEpoch`, the leader steps down at once. It does not wait for initLimit.
     pub fn voter_looking(&mut self, now: Instant, voter: ServerId) {
-        let Some(wait) = self.options.max_time_to_wait_for_epoch_ms else { return };
+        let Some(wait) = self.options.settings.epoch_wait_max_ms else { return };
         if self.phase == LeaderPhase::CollectingEpochs
             && self.options.is_participant(voter)
             && now.since(self.started) > Duration::from_millis(wait)

@@ -81,7 +81,8 @@ impl Leader {
             // The leader can lack the key if it got its data from a server without key support.
             return Some(KeyPlan::Withdraw);
         }
-        let may_come_back = self.keys.unable_seen.is_some_and(|seen| now.since(seen) < self.options.init_timeout());
+        let may_come_back =
+            self.keys.unable_seen.is_some_and(|seen| now.since(seen) < self.options.settings.init_timeout());
         let is_here =
             |id| id == self.options.my_id || self.links.values().any(|link| link.has_said_who() && link.server == id);
         let mut members = self.options.configurations().flat_map(|configuration| configuration.members.keys());
@@ -123,7 +124,7 @@ impl Leader {
     /// `None` if an established leader is still using the key. The joining server must then wait until the leader stops
     /// using it.
     fn admits_unable_at(&self) -> Option<Instant> {
-        let ticks = |count| Duration::from_millis(self.options.tick_ms) * count;
+        let ticks = |count| self.options.settings.ticks(count);
         match (self.phase, self.keys.is_in_use) {
             (LeaderPhase::Established, true) => None,
             // The leader has no quorum yet, and may need the joining server to form one. So delay that server by only
@@ -131,7 +132,9 @@ impl Leader {
             (LeaderPhase::CollectingEpochs, true) => Some(self.started + ticks(1)),
             (_, true) => Some(self.started + ticks(3)),
             (_, false) => Some(
-                self.keys.withdrawn.map_or(Instant(0), |at| at + RECONNECT.min(ticks(self.options.init_limit) / 4)),
+                self.keys
+                    .withdrawn
+                    .map_or(Instant(0), |at| at + RECONNECT.min(self.options.settings.init_timeout() / 4)),
             ),
         }
     }

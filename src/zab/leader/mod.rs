@@ -324,7 +324,7 @@ impl Leader {
         let own_epoch = Epoch(options.epoch_of_configuration(accepted.max(current)).0 + 1);
         let mut leader = Self {
             phase: LeaderPhase::CollectingEpochs,
-            phase_deadline: now + options.init_timeout(),
+            phase_deadline: now + options.settings.init_timeout(),
             started: now,
             epoch: own_epoch,
             own_epoch,
@@ -352,8 +352,8 @@ impl Leader {
             rounds: Rounds::default(),
             now,
             tick: 0,
-            half_tick: Duration::from_millis((options.tick_ms / 2).max(1)),
-            sync_timeout: options.sync_timeout(),
+            half_tick: options.settings.half_tick(),
+            sync_timeout: options.settings.sync_timeout(),
             next_half_tick: None,
             half: false,
             established: None,
@@ -374,8 +374,9 @@ impl Leader {
         if self.links.len() >= LINKS_MAX && !self.make_room_for_link() {
             return self.act(LeaderAction::Close { link, why: format!("more than {LINKS_MAX} learners") });
         }
-        let alive = self.tick + u64::from(self.options.init_limit) + u64::from(self.options.sync_limit);
-        self.links.insert(link, Link::new(now + self.options.init_timeout(), alive));
+        let alive =
+            self.tick + u64::from(self.options.settings.init_limit) + u64::from(self.options.settings.sync_limit);
+        self.links.insert(link, Link::new(now + self.options.settings.init_timeout(), alive));
     }
 
     /// Tells the leader that the connection to a learner has closed.
@@ -398,8 +399,8 @@ impl Leader {
     /// history. If the learner is a voter, the leader also extends its own deadline for completing the synchronization
     /// phase.
     pub fn sync_progress(&mut self, now: Instant, link: LinkId) {
-        let deadline = now + self.options.init_timeout();
-        let alive = self.tick + u64::from(self.options.init_limit);
+        let deadline = now + self.options.settings.init_timeout();
+        let alive = self.tick + u64::from(self.options.settings.init_limit);
         let is_synchronizing =
             |link: &&mut Link| (Handshake::CatchingUp..=Handshake::AwaitNewLeaderAck).contains(&link.stage);
         let Some(link) = self.links.get_mut(&link).filter(is_synchronizing) else { return };
@@ -445,7 +446,7 @@ impl Leader {
 
     fn serve(&mut self, now: Instant, id: LinkId, packet: QuorumPacket) -> Result<(), String> {
         let bad = |error: DecodeError| format!("{:?}: {error}", packet.kind);
-        let (deadline, alive) = (now + self.sync_timeout, self.tick + u64::from(self.options.sync_limit));
+        let (deadline, alive) = (now + self.sync_timeout, self.tick + u64::from(self.options.settings.sync_limit));
         let link = self.links.get_mut(&id).expect("packet() checked that the link exists");
         link.deadline = deadline;
         link.alive_until_tick = alive;
@@ -556,7 +557,7 @@ impl Leader {
     /// from another leader. After the election, the next leader can choose an even higher epoch, which the member can
     /// accept. This function does nothing until the current term has lasted `initLimit`.
     pub(super) fn make_room_for_promises(&mut self, now: Instant) {
-        if self.established.is_none_or(|since| now.since(since) < self.options.init_timeout()) {
+        if self.established.is_none_or(|since| now.since(since) < self.options.settings.init_timeout()) {
             return;
         }
         let waiting = |link: &&Link| link.stage == Handshake::AwaitEpoch && link.accepted > self.epoch;
@@ -602,7 +603,7 @@ impl Leader {
             // `syncLimit` ticks of the term are an exception. A proposed configuration may have made an observer a
             // voter, and that server needs time to reconnect as a follower. After those ticks, it counts only if it has
             // reconnected.
-            let is_starting = self.tick <= u64::from(self.options.sync_limit);
+            let is_starting = self.tick <= u64::from(self.options.settings.sync_limit);
             let alive_links = self
                 .links
                 .values()

@@ -94,7 +94,7 @@ impl Leader {
         self.reconfiguration = None;
         self.act(LeaderAction::Activate { membership, designated });
         if designated != self.options.my_id {
-            self.retires_at_tick = Some(self.tick + u64::from(self.options.sync_limit));
+            self.retires_at_tick = Some(self.tick + u64::from(self.options.settings.sync_limit));
         }
     }
 

@@ -92,14 +92,14 @@ impl Leader {
     pub(super) fn synchronize(&mut self, now: Instant, id: LinkId, history: &History) {
         self.assert_is_committed(history);
         let last_processed = history.last_processed();
-        let deadline = now + self.options.init_timeout();
+        let deadline = now + self.options.settings.init_timeout();
         let Some(link) = self.links.get_mut(&id) else { return };
         link.stage = Handshake::CatchingUp;
         link.deadline = deadline;
         link.taken = last_processed;
         let peer = link.peer_last;
         let is_too_long = |(_, record): &(Zxid, Bytes)| record.len() > self.options.record_bytes_max;
-        let planned = match plan(history, peer, self.options.force_snapshot_sync) {
+        let planned = match plan(history, peer, self.options.settings.force_snapshot_sync) {
             SyncPlan::Diff { from, .. } | SyncPlan::Trunc { to: from } if history.after(from).any(is_too_long) => {
                 SyncPlan::Snap
             }

@@ -11,7 +11,7 @@ use crate::wire::op::OpCode;
 use crate::wire::quorum::{LeaderInfo, LearnerInfo};
 use crate::wire::session_key::KeyUse;
 use crate::zab::tests::record;
-use crate::zab::{HistoryOptions, Strangers};
+use crate::zab::{HistoryOptions, Settings, Strangers};
 
 const NOW: Instant = Instant(1_000_000);
 const EPOCH: Epoch = Epoch(5);
@@ -26,7 +26,7 @@ const fn zxid(epoch: u32, counter: u32) -> Zxid {
 
 fn options() -> Options {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2:observer";
-    Options::new(ServerId(1), Arc::new(Membership::parse_text(text).unwrap()))
+    Options::new(ServerId(1), Settings::default(), Arc::new(Membership::parse_text(text).unwrap()))
 }
 
 /// The leader's history: the transactions 1 to 7 of epoch 4.
@@ -515,7 +515,7 @@ fn zk3109_waiting_for_an_epoch_is_bounded() {
     leader.tick(NOW + Duration::from_millis(20_000));
     assert!(steps_down(&actions(&mut leader), "for an epoch from a quorum"));
 
-    let options = Options { max_time_to_wait_for_epoch_ms: Some(3000), ..options() };
+    let options = Options { settings: Settings { epoch_wait_max_ms: Some(3000), ..Settings::default() }, ..options() };
     let mut leader = Leader::new(options, NOW, Epoch(4), Epoch(4), zxid(4, 7));
     leader.voter_looking(NOW + Duration::from_millis(3000), ServerId(2));
     leader.voter_looking(NOW + Duration::from_millis(3001), ServerId(4));
@@ -837,7 +837,7 @@ fn a_sync_of_a_learner_that_left_is_forgotten() {
 #[test]
 fn one_server_alone_is_a_quorum() {
     let text = "server.1=a:1:2\nserver.2=b:1:2:observer";
-    let options = Options::new(ServerId(1), Arc::new(Membership::parse_text(text).unwrap()));
+    let options = Options::new(ServerId(1), Settings::default(), Arc::new(Membership::parse_text(text).unwrap()));
     let mut leader = Leader::new(options, NOW, Epoch(0), Epoch(0), Zxid::ZERO);
     assert_eq!(actions(&mut leader), [LeaderAction::SaveEpochs { accepted: Some(Epoch(1)), current: None }]);
     leader.epochs_saved(NOW, Epoch(1), Epoch(0));
@@ -1088,7 +1088,7 @@ fn the_session_key_is_used_once_every_member_has_connected_and_supports_it() {
     assert_eq!(leader.plan_key(NOW, KeyUse::Unused, false), None);
     leader.link_closed(LinkId(6));
     assert_eq!(leader.plan_key(NOW, KeyUse::Unused, false), None, "the non-member may be restarting");
-    let later = NOW + options().init_timeout();
+    let later = NOW + options().settings.init_timeout();
     assert_eq!(leader.plan_key(later, KeyUse::Unused, false), Some(KeyPlan::Use));
     assert_eq!(leader.plan_key(later, KeyUse::Unable, true), Some(KeyPlan::Withdraw), "the leader has keys off");
 }

@@ -15,7 +15,6 @@
 //! for the leader's disk.
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
 use super::{Learner, LearnerPhase};
 use crate::ids::{SessionId, Zxid};
@@ -54,7 +53,7 @@ impl Learner {
     pub fn renew_lease(&mut self, now: Instant) {
         if self.asks_at().is_some_and(|due| due <= now) {
             self.lease.questions.push_back(now);
-            self.lease.next_question = now + Duration::from_millis((self.options.tick_ms / 2).max(1));
+            self.lease.next_question = now + self.options.settings.half_tick();
             let data = revalidate_to_bytes(SessionId::NONE, 0);
             self.send(QuorumPacket::with_data(PacketType::REVALIDATE, Zxid(-1), data));
         }

@@ -25,7 +25,6 @@ mod reconfig;
 mod sync;
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -371,7 +370,7 @@ impl Learner {
         if self.phase.is_blocked() {
             self.sign_given = now;
             self.give_sign(if self.phase == LearnerPhase::Installing { INSTALLING } else { self.appended });
-        } else if self.phase == LearnerPhase::Following && now < self.heard + self.options.sync_timeout() {
+        } else if self.phase == LearnerPhase::Following && now < self.heard + self.options.settings.sync_timeout() {
             self.renew_lease(now);
         } else {
             self.abandon(format!("the leader, server {}, was silent too long ({:?})", self.leader.0, self.phase));
@@ -385,13 +384,13 @@ impl Learner {
         match self.phase {
             LearnerPhase::Dead | LearnerPhase::SavingAccepted => None,
             phase if phase.is_blocked() => {
-                self.gives_signs.then(|| self.sign_given + Duration::from_millis((self.options.tick_ms / 2).max(1)))
+                self.gives_signs.then(|| self.sign_given + self.options.settings.half_tick())
             }
             LearnerPhase::AwaitUpToDate | LearnerPhase::Following => {
-                let silent_until = self.heard + self.options.sync_timeout();
+                let silent_until = self.heard + self.options.settings.sync_timeout();
                 Some(self.asks_at().map_or(silent_until, |asks_at| asks_at.min(silent_until)))
             }
-            _ => Some(self.heard + self.options.init_timeout()),
+            _ => Some(self.heard + self.options.settings.init_timeout()),
         }
     }
 

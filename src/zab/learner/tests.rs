@@ -8,6 +8,7 @@ use crate::ids::HistoryId;
 use crate::quorum::Membership;
 use crate::wire::op::OpCode;
 use crate::wire::quorum::{LeaderInfo, revalidate_to_bytes, revalidated_to_bytes};
+use crate::zab::Settings;
 use crate::zab::tests::record;
 
 const NOW: Instant = Instant(1_000_000);
@@ -20,7 +21,7 @@ const fn zxid(epoch: u32, counter: u32) -> Zxid {
 
 fn options() -> Options {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2:observer";
-    Options::new(ServerId(2), Arc::new(Membership::parse_text(text).unwrap()))
+    Options::new(ServerId(2), Settings::default(), Arc::new(Membership::parse_text(text).unwrap()))
 }
 
 fn packet(kind: PacketType, zxid: Zxid) -> QuorumPacket {

@@ -28,7 +28,7 @@ use crate::wire::op::OpCode;
 use crate::wire::quorum::{PacketType, QuorumPacket};
 use crate::zab::{
     History, HistoryOptions, Leader, LeaderAction, LeaderPhase, Learner, LearnerAction, LearnerPhase, LinkId, Options,
-    follows,
+    Settings, follows,
 };
 
 /// Deliberately injected bugs, to verify that the checkers find them.
@@ -157,7 +157,7 @@ pub(in crate::zab) struct Cluster {
     pub(in crate::zab) marks: Marks,
 }
 
-const TICK_MS: u64 = 200;
+const TICK_MS: u32 = 200;
 
 impl Cluster {
     pub(in crate::zab) fn new(seed: u64, fault: Fault) -> Self {
@@ -205,17 +205,11 @@ impl Cluster {
         } else {
             Arc::clone(&self.membership)
         };
+        let settings = Settings { tick_ms: TICK_MS, init_limit: 6, sync_limit: 3, ..Settings::default() };
         // Give all servers the same history id. Without an id, learners would often distrust a TRUNC and request a
         // snapshot instead.
-        let options = Options { history: HistoryId::of_existing_data(0), ..Options::new(id, membership) };
-        Options {
-            tick_ms: TICK_MS,
-            init_limit: 6,
-            sync_limit: 3,
-            reconfig_enabled: true,
-            want_snapshot: self.nodes[&id].want_snapshot,
-            ..options
-        }
+        let options = Options { history: HistoryId::of_existing_data(0), ..Options::new(id, settings, membership) };
+        Options { reconfig_enabled: true, want_snapshot: self.nodes[&id].want_snapshot, ..options }
     }
 
     pub(super) fn node(&mut self, id: ServerId) -> &mut Node {

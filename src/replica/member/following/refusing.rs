@@ -94,7 +94,7 @@ pub(super) fn refuse(zab: &Learner, cx: &mut Context<'_>, loss: &Loss) -> StepDo
     tracing::error!(
         target: "ensemble",
         leader = zab.leader().0, znodes = loss.znodes, last_zxid = %cx.core.log_end(),
-        folder = names(&cx.options.data_folders), missing_at_leader = loss.path,
+        folder = names(cx.options.data_folders()), missing_at_leader = loss.path,
         "refused to follow the leader, because following it would delete data on this member"
     );
     tracing::error!(
@@ -104,7 +104,7 @@ pub(super) fn refuse(zab: &Learner, cx: &mut Context<'_>, loss: &Loss) -> StepDo
     );
     tracing::error!(
         target: "ensemble",
-        command = discard_command(&cx.options.data_folders),
+        command = discard_command(cx.options.data_folders()),
         "this member refuses to follow the leader; to replace its data with the leader's, stop this member, run the \
          command shown here, and restart this member"
     );

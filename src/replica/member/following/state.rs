@@ -86,7 +86,7 @@ impl Following {
             zab: Learner::new(options, now, is_observer, leader, epochs.accepted, epochs.current, cx.core.log_end()),
             phase: Phase::Synchronizing { by: "DIFF" },
             since: now,
-            uplink: Uplink::connect(cx.core, dial, leader, pause, cx.options.packet_bytes_max),
+            uplink: Uplink::connect(cx.core, dial, leader, pause, cx.options.packet_bytes_max()),
             backlog: Backlog::default(),
             pending: VecDeque::new(),
             forwarding: Forwarding::default(),
@@ -317,7 +317,7 @@ impl Following {
     /// no log records, because a learner passes its records to the log separately.
     pub(crate) fn launch(&mut self, core: &mut Core, configurations: &Configurations) {
         let awaits_configuration = self.reconfiguration.take_open_answer(configurations);
-        core.launch(Launch { takes_writes: self.is_serving(), awaits_configuration });
+        core.launch(Launch::new(self.is_serving()).awaiting_configuration(awaits_configuration));
     }
 
     /// Flushes the buffered packets to the leader and the buffered records to the log.
@@ -488,7 +488,7 @@ impl Following {
         }
         let Some(before) = before else { return Ok(()) };
         // A server that is missing from the configuration keeps following as a non-voting follower, not as an observer.
-        let observes = membership.members.get(&cx.options.my_id).is_some_and(|member| !member.is_participant());
+        let observes = membership.members.get(&cx.options.my_id()).is_some_and(|member| !member.is_participant());
         let is_same_leader = match designated {
             Some(designated) => designated == leader,
             None => reconfiguring::is_same_leader(leader, &before, &membership),

@@ -149,7 +149,7 @@ impl Leading {
 /// Generates a random history id, for a leader whose history has no id yet.
 fn draw_history(cx: &Context<'_>) -> HistoryId {
     let time = cx.core.now().wall.0.cast_unsigned();
-    let random = cx.options.seed ^ time.rotate_left(20) ^ cx.options.my_id.0.cast_unsigned();
+    let random = cx.options.seed() ^ time.rotate_left(20) ^ cx.options.my_id().0.cast_unsigned();
     let is_beginning = cx.core.log_end() == Zxid::ZERO && cx.disk.epochs().current == Epoch(0);
     if is_beginning { HistoryId::beginning_at(time, random) } else { HistoryId::of_existing_data(random) }
 }
@@ -293,7 +293,7 @@ impl Leading {
     pub(crate) fn handle_link_event(&mut self, cx: &mut Context<'_>, event: Event) -> Step {
         match event {
             Event::LinkOpened(link, peer) => {
-                self.links.open(link, peer, cx.core.now().wall, cx.options.packet_bytes_max);
+                self.links.open(link, peer, cx.core.now().wall, cx.options.packet_bytes_max());
                 self.zab.link_opened(cx.now(), link);
             }
             Event::LinkBytes(link, bytes) => {
@@ -661,7 +661,7 @@ impl Leading {
 
     /// Closes the open batch, and hands its records to the log and to the learners at the same time.
     pub(crate) fn launch(&mut self, core: &mut Core) {
-        self.launch_with(core, Launch { takes_writes: self.is_deciding(), awaits_configuration: false });
+        self.launch_with(core, Launch::new(self.is_deciding()));
     }
 
     fn launch_with(&mut self, core: &mut Core, launch: Launch) {
@@ -683,7 +683,7 @@ impl Leading {
                 newest: cx.configurations.newest().clone(),
                 is_pending: cx.configurations.last_seen().is_some(),
                 synced: self.zab.synced().collect(),
-                rules: cx.options.change_rules,
+                rules: cx.options.change_rules(),
             });
         }
     }
@@ -704,7 +704,7 @@ impl Leading {
             self.zab.reconfigure(zxid, membership.clone());
             cx.configurations.set_last_seen(cx.core, cx.election, membership);
         }
-        self.launch_with(cx.core, Launch { takes_writes: self.is_deciding(), awaits_configuration: true });
+        self.launch_with(cx.core, Launch::new(self.is_deciding()).awaiting_configuration(true));
     }
 
     /// Activates a configuration that this leader or its predecessor proposed.
@@ -714,7 +714,7 @@ impl Leading {
             cx.core.meter_mut().count_reconfiguration();
         }
         let before = cx.configurations.activate(cx.core, cx.election, membership);
-        let my_id = cx.options.my_id;
+        let my_id = cx.options.my_id();
         self.is_configuration_saved = false;
         if designated != my_id {
             tracing::info!(

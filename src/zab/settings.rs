@@ -1,0 +1,49 @@
+//! The operator's settings for ZAB. `config` reads them, and the layers in between pass them on as one value.
+
+use std::time::Duration;
+
+/// The keys of zoo.cfg that the leader and the learner use. The default values are those of Apache's sample
+/// configuration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Settings {
+    /// `tickTime`, in milliseconds.
+    pub tick_ms: u32,
+    /// `initLimit`, in ticks: the timeout for choosing an epoch and for synchronization.
+    pub init_limit: u32,
+    /// `syncLimit`, in ticks: how long a synchronized peer may be silent.
+    pub sync_limit: u32,
+    /// `leader.maxTimeToWaitForEpoch`, in milliseconds. This setting lets a new leader stop waiting for a quorum before
+    /// initLimit ends. Once the leader has waited this long, it steps down if any voter starts a new election. With
+    /// `None`, the leader ignores such elections and waits up to initLimit.
+    pub epoch_wait_max_ms: Option<u64>,
+    /// `forceSnapshotSync`: whether a leader synchronizes every learner by sending a snapshot.
+    pub force_snapshot_sync: bool,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self { tick_ms: 2000, init_limit: 10, sync_limit: 5, epoch_wait_max_ms: None, force_snapshot_sync: false }
+    }
+}
+
+impl Settings {
+    /// The duration of `count` ticks.
+    pub const fn ticks(&self, count: u32) -> Duration {
+        Duration::from_millis(self.tick_ms as u64 * count as u64)
+    }
+
+    /// Half a tick, in whole milliseconds. It is never zero, so it can serve as the period of a timer.
+    pub fn half_tick(&self) -> Duration {
+        Duration::from_millis(u64::from((self.tick_ms / 2).max(1)))
+    }
+
+    /// `initLimit` as a duration.
+    pub const fn init_timeout(&self) -> Duration {
+        self.ticks(self.init_limit)
+    }
+
+    /// `syncLimit` as a duration.
+    pub const fn sync_timeout(&self) -> Duration {
+        self.ticks(self.sync_limit)
+    }
+}
