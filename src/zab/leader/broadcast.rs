@@ -142,14 +142,16 @@ impl Leader {
     fn commit_up_to_a_reconfiguration(&mut self) -> bool {
         let mut acks = vec![(self.durable, self.options.my_id)];
         acks.extend(self.links.values().filter(|link| link.has_joined()).map(|link| (link.acked, link.server)));
+        let batches_max = self.batches_allowed();
         let Some(held) = self.held_at_present(acks) else { return false };
         let whole =
             self.outstanding.iter().take_while(|proposal| proposal.zxid <= held).filter(|proposal| proposal.ends_batch);
-        let Some(through) = whole.last().map(|proposal| proposal.zxid) else { return false };
+        let Some(through) = whole.take(batches_max).last().map(|proposal| proposal.zxid) else { return false };
         let reconfigures = self.reconfiguration == Some(through);
         // A reconfiguration can require a new leader. In that case, choose the voter that has acknowledged the most
         // proposals.
         let designated = reconfigures.then(|| self.designated_leader(through));
+        let outstanding_bytes = self.outstanding_bytes;
         while let Some(Proposal { zxid, record, .. }) =
             self.outstanding.pop_front_if(|proposal| proposal.zxid <= through)
         {
@@ -177,6 +179,7 @@ impl Leader {
             }
         }
         self.committed = through;
+        self.charge_commit(outstanding_bytes - self.outstanding_bytes);
         self.act(LeaderAction::Commit { through });
         if let Some(designated) = designated {
             self.activate(designated);

@@ -24,9 +24,12 @@
 //! These learners would miss the packet that activates the new configuration, and the leader cannot send that packet
 //! later.
 //!
-//! A learner never catches up if clients write faster than it can receive the records. Even then, the leader's memory
-//! use is bounded, because it holds only one piece for that learner at a time. The other records stay on disk: the
-//! leader keeps the log segments that the learner still needs ([`Leader::log_needed`]), up to a size limit.
+//! Clients may write as fast as the learner can receive the records. If the learner is a voter, the leader then slows
+//! down its commits (see `throttle`). Other learners may never catch up.
+//!
+//! The leader's memory use is always bounded, because it holds only one piece per learner at a time. The other records
+//! stay on disk. The leader keeps the log segments that the learner still needs ([`Leader::log_needed`]), up to a size
+//! limit.
 
 use bytes::Bytes;
 
@@ -48,6 +51,7 @@ impl Leader {
     /// [`LeaderAction::TellWhenSent`]. Make the call once the link has sent everything that was queued before that
     /// action. `history` must end at the same zxid as the tree.
     pub fn sent(&mut self, now: Instant, id: LinkId, history: &History) {
+        self.now = now;
         self.sync_progress(now, id);
         self.catch_up(id, history);
     }
@@ -99,6 +103,7 @@ impl Leader {
         if link.is_waiting {
             return;
         }
+        self.advance_round(id, history);
         if sent < history.base() {
             return self.send_log(id, sent, history);
         }

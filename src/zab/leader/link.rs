@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::throttle::Round;
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket, moved_to_bytes};
@@ -64,6 +65,8 @@ pub(super) struct Link {
     /// During catch-up: the last committed record that is known to have left the send queue. The leader keeps all later
     /// records in its log, because it may still have to send them to this learner.
     pub(super) taken: Zxid,
+    /// Measures how fast the learner catches up. `None` until the catch-up begins.
+    pub(super) round: Option<Round>,
     /// Whether this learner's catch-up is waiting for something other than the send queue. It waits either for the
     /// learner to install a snapshot, or for the leader's own log to make the next records durable.
     pub(super) is_waiting: bool,
@@ -109,6 +112,7 @@ impl Link {
             peer_last: Zxid::ZERO,
             sent: Zxid::ZERO,
             taken: Zxid::ZERO,
+            round: None,
             is_waiting: false,
             is_installing: false,
             deadline,

@@ -39,6 +39,7 @@ mod link;
 mod reconfig;
 mod strangers;
 pub(super) mod sync;
+mod throttle;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -51,6 +52,7 @@ use self::lease::Rounds;
 use self::link::{Handshake, Link};
 use self::reconfig::Unsaved;
 pub use self::strangers::LearnerRank;
+use self::throttle::Throttle;
 use super::{History, LinkId, Options, next_action};
 use crate::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};
 use crate::quorum::Membership;
@@ -130,6 +132,15 @@ pub enum LeaderAction {
         /// The learner's connection.
         link: LinkId,
     },
+    /// Reports that the leader now limits its commit rate, so that a voter can catch up.
+    Throttled {
+        /// The voter that is catching up.
+        server: ServerId,
+        /// The limit, which applies to the size of the committed records.
+        bytes_per_second: u64,
+    },
+    /// Reports that the leader commits at full speed again.
+    Unthrottled,
     /// Close this link. The leader has already removed it, so `link_closed` is not needed.
     Close {
         /// The learner's connection.
@@ -308,6 +319,7 @@ pub struct Leader {
     /// this leader's own.
     promised_beyond: Option<Epoch>,
     keys: Keys,
+    throttle: Option<Throttle>,
     actions: VecDeque<LeaderAction>,
 }
 
@@ -359,6 +371,7 @@ impl Leader {
             established: None,
             promised_beyond: None,
             keys: Keys::default(),
+            throttle: None,
             actions: VecDeque::new(),
             options,
         };
@@ -582,7 +595,7 @@ impl Leader {
         }
         if self.phase == LeaderPhase::Established {
             // The leader wakes every half tick to ping, which is often enough to check all other deadlines.
-            return self.next_half_tick;
+            return self.next_half_tick.into_iter().chain(self.commits_resume_at()).min();
         }
         let links = self.links.values().filter(|link| !link.waits_for_others()).map(|link| link.deadline);
         let impatient = self.started + self.options.epoch_patience();
@@ -630,7 +643,8 @@ impl Leader {
     /// Returns the next action. If no action is queued and new ACKs have arrived, it first commits the proposals that a
     /// quorum has acknowledged.
     pub fn poll(&mut self) -> Option<LeaderAction> {
-        if self.acks_changed && self.actions.is_empty() {
+        // While commits are slowed down, a commit can become due without a new ACK.
+        if (self.acks_changed || self.throttle.is_some()) && self.actions.is_empty() {
             self.acks_changed = false;
             self.commit_what_a_quorum_holds();
         }

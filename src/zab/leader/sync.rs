@@ -93,8 +93,10 @@ impl Leader {
         self.assert_is_committed(history);
         let last_processed = history.last_processed();
         let deadline = now + self.options.settings.init_timeout();
+        let round = self.first_round(history);
         let Some(link) = self.links.get_mut(&id) else { return };
         link.stage = Handshake::CatchingUp;
+        link.round = Some(round);
         link.deadline = deadline;
         link.taken = last_processed;
         let peer = link.peer_last;

@@ -957,6 +957,7 @@ fn the_ack_of_a_disconnected_follower_does_not_establish_the_leader() {
 
 mod catch_up;
 mod reconfig;
+mod throttle;
 
 #[test]
 fn the_lease_starts_at_the_send_time_of_pings_that_a_quorum_answered() {

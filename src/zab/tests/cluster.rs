@@ -793,6 +793,7 @@ impl Cluster {
                     }
                 }
             }
+            LeaderAction::Throttled { .. } | LeaderAction::Unthrottled => {}
             LeaderAction::TellWhenSent { link } => {
                 if let Some(wire) = self.wires.get_mut(&link).filter(|wire| !wire.cut) {
                     wire.to_leader.push_back(Message::Sent);

@@ -444,6 +444,11 @@ impl Leading {
                 tracing::info!(target: "ensemble", ?link, ?peer, why, "closing learner connection");
                 self.close_link(cx.core, link);
             }
+            LeaderAction::Throttled { server, bytes_per_second } => tracing::warn!(
+                target: "ensemble",
+                server = server.0, bytes_per_second, "slowing down writes so that a joining member can catch up"
+            ),
+            LeaderAction::Unthrottled => tracing::info!(target: "ensemble", "writes run at full speed again"),
             LeaderAction::Established { epoch } => self.establish(cx, epoch)?,
             LeaderAction::Commit { through } => self.commit(cx, through),
             LeaderAction::Activate { membership, designated } => self.activate(cx, &membership, designated)?,
