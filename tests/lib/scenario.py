@@ -143,10 +143,17 @@ def outcomes(title, chosen, kinds, options):
                                          preexec_fn=die_with_parent)
 
     with ThreadPoolExecutor(options.parallel) as pool:
+        reports = []
         for ended in as_completed([pool.submit(run_apart, *one) for one in due]):
             name, done = ended.result()
-            print(done.stdout, end="", flush=True)
+            if done.returncode == 0:
+                print(done.stdout, end="", flush=True)
+            else:
+                print(f"{name} failed; its output follows at the end", flush=True)
+                reports.append(done.stdout)
             yield name, done.returncode != 0
+    # CI keeps only the end of the output.
+    print(*reports, sep="", end="", flush=True)
 
 
 def run_one(title, each, kinds, seed, keep=False):
