@@ -16,7 +16,6 @@ Partitions need network namespaces (root). Without them, the test prints a warni
 """
 
 import os
-import re
 import socket
 import struct
 import subprocess
@@ -73,11 +72,11 @@ def kill_leader(ensemble, load):
 def kill_follower(ensemble, load):
     """kill -9 of a follower, twice; the others keep serving"""
     for _ in range(2):
-        leader = ensemble.leader()
+        term = leader, _ = ensemble.term()
         follower = load_choice(load, others(ensemble, leader))
         ensemble.kill(follower)
         load.progress()
-        if ensemble.leader() != leader:
+        if ensemble.term() != term:
             raise Wrong(f"{leader} stepped down although it had a quorum:\n{ensemble.report()}")
         back(ensemble, load, follower)
 
@@ -100,6 +99,7 @@ def kill_quorum(ensemble, load):
     survivor = load_choice(load, ensemble.participants)
     ensemble.kill(*others(ensemble, survivor))
     ensemble.wait("the survivor stops serving", lambda: ensemble[survivor].mode() is None)
+    load.wait_disconnected()
     before = load.acknowledged()
     load.run_for(1.0)
     if load.acknowledged() != before:
@@ -157,7 +157,7 @@ def call(address, server):
 @case(config={"initLimit": 100})
 def strangers(ensemble, load):
     """Silent connections fill the leader's peer ports: a killed follower rejoins, an unlisted server is rejected"""
-    leader = ensemble.leader()
+    term = leader, _ = ensemble.term()
     if ensemble[leader].kind != "zoo":
         raise Skip("an Apache leader accepts every server")
     host, quorum, election = ensemble.peer_address(leader).rsplit(":", 2)
@@ -170,7 +170,7 @@ def strangers(ensemble, load):
             # Some begin with the first bytes of a packet.
             connection.sendall(b"\0" * (number % 3))
         back(ensemble, load, follower)
-        if ensemble.leader() != leader:
+        if ensemble.term() != term:
             raise Wrong("the leader has changed")
         if call((host, int(quorum)), 77):
             raise Wrong("the leader responded to a server that is in no configuration")
@@ -224,10 +224,7 @@ def asleep(ensemble, load):
     late = {}
     leader = ensemble.leader()
     for role, victim in (("follower", others(ensemble, leader)[0]), ("observer", 4), ("leader", leader)):
-        clients = [compare.connect(ensemble[victim], timeout_ms=1500) for _ in range(8)]
-        paths = [f"/asleep-{role}-{number}" for number in range(len(clients))]
-        for client, path in zip(clients, paths):
-            client.create(path, flags=EPHEMERAL)
+        clients, paths = ensemble.wait("eight short sessions", lambda: short_sessions(ensemble, victim))
         ensemble.pause(victim)
         ensemble.wait("all of its threads are stopped", lambda: stands_still(ensemble[victim].pid))
         other = next(identity for identity in others(ensemble, leader, victim))
@@ -243,12 +240,28 @@ def asleep(ensemble, load):
     return told
 
 
+def short_sessions(ensemble, identity):
+    """Opens eight sessions with an ephemeral znode each. Returns the clients and the paths. Returns None if a session
+    expires meanwhile, which can happen on a busy machine."""
+    clients = [compare.connect(ensemble[identity], timeout_ms=1500) for _ in range(8)]
+    paths = [f"/asleep-{ensemble.sequence()}" for _ in clients]
+    try:
+        if all(client.create(path, flags=EPHEMERAL)[0] == 0 for client, path in zip(clients, paths)):
+            return clients, paths
+    except Gone:
+        pass
+    return None
+
+
 def stands_still(pid):
     """Whether SIGSTOP has reached every thread."""
     def state(thread):
-        with open(f"/proc/{pid}/task/{thread}/stat") as file:
-            return file.read().rpartition(")")[2].split()[0]
-    return all(state(thread) == "T" for thread in os.listdir(f"/proc/{pid}/task"))
+        try:
+            with open(f"/proc/{pid}/task/{thread}/stat") as file:
+                return file.read().rpartition(")")[2].split()[0]
+        except (FileNotFoundError, ProcessLookupError):
+            return "gone"
+    return all(state(thread) in ("T", "gone") for thread in os.listdir(f"/proc/{pid}/task"))
 
 
 def are_over(member, clients, paths):
@@ -301,7 +314,10 @@ def wiped(ensemble, load):
         ensemble.kill(victim)
         load.progress()
         ensemble.wipe(victim)
+        known = ensemble[victim].log_length()
         back(ensemble, load, victim)
+        # Our member may serve a moment before its vote counts. Until then, the ensemble cannot lose another member.
+        ensemble.wait("its vote counts", lambda: ensemble[victim].kind != "zoo" or "vote now counts" in ensemble[victim].log(known))
 
 
 class SmallDisk:
@@ -396,7 +412,8 @@ def grow(ensemble, megabytes):
             pass
 
 
-@case()
+# The follower is paused for 20,000 writes, which may take long on a slow machine.
+@case(config={"initLimit": 120})
 def wiped_under_full_load(ensemble, load):
     """An empty follower rejoins under full write load, and catches up on all writes before it serves"""
     leader = ensemble.leader()
@@ -414,12 +431,9 @@ def wiped_under_full_load(ensemble, load):
         ensemble.pause(follower)
         wait_for_writes(ensemble, leader, 20_000)
         ensemble.resume(follower)
-        ensemble.wait("the follower is back", lambda: ensemble[follower].mode() == "follower" or not is_writing())
-        if not is_writing():
-            raise Wrong(f"{follower} did not come back before the load was over\n{ensemble.report()}")
-        if "stopped following" in ensemble[follower].log(known):
-            raise Wrong(f"{follower} needed more than one attempt\n{ensemble.report()}")
+        wait_for_join(ensemble, follower, known, is_writing)
     load.progress()
+    return "the leader slowed down writes" if "slowing down writes" in ensemble[leader].log() else None
 
 
 @case(config={"tickTime": 500, "initLimit": 2, "syncLimit": 12})
@@ -438,21 +452,24 @@ def slow_installation(ensemble, load):
         wait_for_writes(ensemble, leader, 6_500)
         known = ensemble[follower].log_length()
         ensemble.spawn([follower])
-        ensemble.wait("the follower is back", lambda: ensemble[follower].mode() == "follower" or not is_writing())
-        if not is_writing():
-            raise Wrong(f"{follower} did not come back before the load was over\n{ensemble.report()}")
-        if "stopped following" in ensemble[follower].log(known):
-            raise Wrong(f"{follower} needed more than one attempt\n{ensemble.report()}")
+        wait_for_join(ensemble, follower, known, is_writing)
     load.progress()
+
+
+def wait_for_join(ensemble, follower, log_start, is_writing):
+    """Waits until an empty follower serves. It must get there with one snapshot, and while the load still runs."""
+    ensemble.wait("the follower is back", lambda: ensemble[follower].mode() == "follower" or not is_writing())
+    if not is_writing():
+        raise Wrong(f"{follower} did not come back before the load was over")
+    # A busy disk can make the handshake exceed a short initLimit. No data has been sent by then, so a retry is cheap.
+    if "stopped following" in ensemble[follower].log(log_start).partition("installing snapshot from leader")[2]:
+        raise Wrong(f"{follower} needed more than one snapshot")
 
 
 def wait_for_writes(ensemble, leader, count):
     """Waits until this many more writes are committed."""
-    def zxid():
-        found = re.search(r"^Zxid: 0x(\w+)", ensemble[leader].ask("srvr"), re.MULTILINE)
-        return int(found.group(1), 16) if found else 0
-    due = zxid() + count
-    ensemble.wait(f"{count} writes", lambda: zxid() >= due)
+    due = ensemble.zxid(leader) + count
+    ensemble.wait(f"{count} writes", lambda: ensemble.zxid(leader) >= due)
 
 
 @contextmanager
@@ -555,6 +572,7 @@ def all_cut_off(ensemble, load):
     for identity in ensemble.ids:
         ensemble.cut({identity}, [other for other in ensemble.ids if other > identity])
     ensemble.wait("all members stop serving", lambda: not any(ensemble.modes().values()))
+    load.wait_disconnected()
     before = load.acknowledged()
     load.run_for(1.0)
     if load.acknowledged() != before:

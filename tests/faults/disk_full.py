@@ -12,13 +12,15 @@ SMALL_SEGMENTS = {"preAllocSize": 16 << 10, "tickTime": 200, "maxSessionTimeout"
 
 def fill(folder, is_exact=True):
     """Fills the disk to the last block. btrfs reports free space even when it is full (`is_exact`)."""
-    with open(os.path.join(folder, "ballast"), "ab") as file:
-        for step in (1 << 20, 4096):
-            with contextlib.suppress(OSError):
-                while True:
-                    os.posix_fallocate(file.fileno(), os.fstat(file.fileno()).st_size, step)
-    free = os.statvfs(folder)
-    assert free.f_bavail == 0 or not is_exact, f"{free.f_bavail} blocks are still free"
+    def is_full():
+        with open(os.path.join(folder, "ballast"), "ab") as file:
+            for step in (1 << 20, 4096):
+                with contextlib.suppress(OSError):
+                    while True:
+                        os.posix_fallocate(file.fileno(), os.fstat(file.fileno()).st_size, step)
+        return os.statvfs(folder).f_bavail == 0 or not is_exact
+    # A running server may free some blocks meanwhile.
+    wait_for("the disk is full", is_full)
 
 
 def give_room(folder):

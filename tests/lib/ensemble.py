@@ -367,6 +367,21 @@ class Ensemble:
         return {identity: self.members[identity].mode() for identity in self.running()}
 
     def leader(self):
+        """Returns the leader's id. Waits if no server reports that it leads, because a busy one may respond late."""
+        return self.wait_leader()
+
+    def term(self):
+        """Returns the leader's id and its epoch. The result changes with every election."""
+        leader = self.leader()
+        return leader, self.zxid(leader) >> 32
+
+    def zxid(self, identity):
+        """Returns a member's last zxid. Waits until the member serves."""
+        def found():
+            return re.search(r"^Zxid: 0x(\w+)", self.members[identity].ask("srvr"), re.MULTILINE)
+        return int(self.wait(f"server {identity} reports its zxid", found).group(1), 16)
+
+    def _leader_now(self):
         """Returns the id of the current leader, or None. If two servers claim to lead, returns the one with
         followers."""
         leading = [identity for identity, mode in self.modes().items() if mode == "leader"]
@@ -396,7 +411,7 @@ class Ensemble:
     def wait_leader(self, but=(), seconds_max=SERVE_SECONDS_MAX):
         """Waits for a leader that is not in `but`, and returns its id."""
         def found():
-            leader = self.leader()
+            leader = self._leader_now()
             return leader if leader not in but else None
         return self.wait(f"a leader other than {list(but)}", found, seconds_max)
 

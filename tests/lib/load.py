@@ -100,6 +100,10 @@ class Load:
         self.held.clear()
         self.progress()
 
+    def wait_disconnected(self):
+        """Waits until no worker has a connection. The workers have then counted every response that was under way."""
+        self.ensemble.wait("every client is disconnected", lambda: all(worker.client is None for worker in self.workers))
+
     def acknowledged(self):
         return sum(worker.writes for worker in self.workers)
 
@@ -281,6 +285,8 @@ class Worker:
                 self.client.drop()
                 self.load.figures["sessions abandoned"] += 1
                 self.client, self.ticket = None, None
+            elif self.ticket is not None:
+                self.ticket["timeout_ms"] = self.load.session_ms
 
     def stay(self):
         """Checks after the load whether the session still exists, and keeps it connected."""
@@ -288,6 +294,8 @@ class Worker:
         while True:
             try:
                 if self.client is not None or self.connect():
+                    # No more faults follow, so a late response is no reason to try another member.
+                    self.client.answer_seconds = JOIN_SECONDS_MAX
                     self.client.sync()
                     return
             except Gone:

@@ -71,10 +71,14 @@ def members(ensemble):
     return {int(identity): role for identity, role in LINE.findall(texts.pop())}
 
 
+def agreed_members(ensemble):
+    return ensemble.wait("all members report the same configuration", lambda: members(ensemble))
+
+
 def reconfig(ensemble, joining=None, leaving=(), through=None, ports=None):
     """Reconfigures, and waits until all members report the result. It retries, because another reconfiguration may be
     running or a joining server may not be synced yet. `ports` sets new client ports for joining servers."""
-    due = dict(ensemble.wait("all members report the same configuration", lambda: members(ensemble)))
+    due = dict(agreed_members(ensemble))
     for identity, port in (ports or {}).items():
         ensemble[identity].port = port
     due.update(joining or {})
@@ -163,11 +167,11 @@ def growing_and_shrinking(ensemble, load):
     load.progress()
 
     # All servers stop at once, and restart with the configuration in their files.
-    due = members(ensemble)
+    due = agreed_members(ensemble)
     ensemble.kill(*rest)
     ensemble.start(rest)
     load.progress()
-    if members(ensemble) != due:
+    if agreed_members(ensemble) != due:
         raise Unexpected(f"after a restart of all: {members(ensemble)} instead of {due}\n{ensemble.report()}")
 
     # The removed server returns with its initial configuration, learns the current one, and joins again. (It would not
@@ -212,7 +216,7 @@ REFUSED = [
 
 def refusals(ensemble, load):
     """Sends every invalid request to the leader and to a follower."""
-    before = ensemble.wait("all members report the same configuration", lambda: members(ensemble))
+    before = agreed_members(ensemble)
     leader = ensemble.leader()
     follower = next(identity for identity in ensemble.ids if identity != leader)
     wrong = []
@@ -224,7 +228,7 @@ def refusals(ensemble, load):
                              f"{everyone!r}, {version}: {err}, it should be {due}")
     if wrong:
         raise Unexpected("\n".join(wrong))
-    if members(ensemble) != before:
+    if agreed_members(ensemble) != before:
         raise Unexpected(f"a rejected request has changed {before} into {members(ensemble)}")
     # Two valid requests. The response is the configuration, and its version is the transaction's zxid. An observer that
     # does not exist is harmless.
