@@ -49,7 +49,7 @@
 //!
 //! - `history`: the last committed records, from which a DIFF is made.
 //! - `leader`: `discovery` (epochs), `sync` (DIFF, TRUNC or SNAP), `catch_up` (committed records until NEWLEADER),
-//!   `broadcast` (proposals, acks, commits, syncs), `link`.
+//!   `throttle` (slower commits during a catch-up), `broadcast` (proposals, acks, commits, syncs), `link`.
 //! - `learner`: `handshake` registers with the leader, and `sync` synchronizes with it until UPTODATE. After that,
 //!   `follow` handles the leader's proposals and commits.
 //!

@@ -98,13 +98,17 @@ def kill_quorum(ensemble, load):
     """kill -9 of all members but one, which must acknowledge nothing; then they restart"""
     survivor = load_choice(load, ensemble.participants)
     ensemble.kill(*others(ensemble, survivor))
-    ensemble.wait("the survivor stops serving", lambda: ensemble[survivor].mode() is None)
-    load.wait_disconnected()
-    before = load.acknowledged()
-    load.run_for(1.0)
-    if load.acknowledged() != before:
-        raise Wrong(f"one server without a quorum has acknowledged {load.acknowledged() - before} writes")
+    acknowledges_nothing(ensemble, load)
     back(ensemble, load, *others(ensemble, survivor))
+
+
+def acknowledges_nothing(ensemble, load):
+    """Call this when the quorum is lost. Checks that the members stop serving, and that no later write succeeds."""
+    lost_at = time.monotonic()
+    ensemble.wait("all members stop serving", lambda: not any(ensemble.modes().values()))
+    load.run_for(1.0)
+    if count := load.acknowledged_since(lost_at):
+        raise Wrong(f"{count} writes were acknowledged without a quorum")
 
 
 @case(size=5)
@@ -431,7 +435,7 @@ def wiped_under_full_load(ensemble, load):
         ensemble.pause(follower)
         wait_for_writes(ensemble, leader, 20_000)
         ensemble.resume(follower)
-        wait_for_join(ensemble, follower, known, is_writing)
+        wait_for_join(ensemble, leader, follower, known, is_writing)
     load.progress()
     return "the leader slowed down writes" if "slowing down writes" in ensemble[leader].log() else None
 
@@ -452,18 +456,21 @@ def slow_installation(ensemble, load):
         wait_for_writes(ensemble, leader, 6_500)
         known = ensemble[follower].log_length()
         ensemble.spawn([follower])
-        wait_for_join(ensemble, follower, known, is_writing)
+        wait_for_join(ensemble, leader, follower, known, is_writing)
     load.progress()
 
 
-def wait_for_join(ensemble, follower, log_start, is_writing):
+def wait_for_join(ensemble, leader, follower, log_start, is_writing):
     """Waits until an empty follower serves. It must get there with one snapshot, and while the load still runs."""
     ensemble.wait("the follower is back", lambda: ensemble[follower].mode() == "follower" or not is_writing())
     if not is_writing():
         raise Wrong(f"{follower} did not come back before the load was over")
-    # A busy disk can make the handshake exceed a short initLimit. No data has been sent by then, so a retry is cheap.
+    # A busy disk can make the handshake exceed a short initLimit. That retry is harmless, because no data was sent yet.
+    snapshots = ensemble.wait("the leader's figures", lambda: ensemble[leader].figures().get("zk_snap_count"))
+    if snapshots != "1":
+        raise Wrong(f"the leader has sent {snapshots} snapshots")
     if "stopped following" in ensemble[follower].log(log_start).partition("installing snapshot from leader")[2]:
-        raise Wrong(f"{follower} needed more than one snapshot")
+        raise Wrong(f"{follower} lost its connection after it had received the snapshot")
 
 
 def wait_for_writes(ensemble, leader, count):
@@ -571,12 +578,7 @@ def all_cut_off(ensemble, load):
     """All members are cut off from each other and acknowledge nothing; then the partition heals"""
     for identity in ensemble.ids:
         ensemble.cut({identity}, [other for other in ensemble.ids if other > identity])
-    ensemble.wait("all members stop serving", lambda: not any(ensemble.modes().values()))
-    load.wait_disconnected()
-    before = load.acknowledged()
-    load.run_for(1.0)
-    if load.acknowledged() != before:
-        raise Wrong(f"{load.acknowledged() - before} writes were acknowledged without a quorum")
+    acknowledges_nothing(ensemble, load)
     ensemble.heal()
     ensemble.wait_settled()
     load.progress()

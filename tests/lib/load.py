@@ -100,9 +100,11 @@ class Load:
         self.held.clear()
         self.progress()
 
-    def wait_disconnected(self):
-        """Waits until no worker has a connection. The workers have then counted every response that was under way."""
-        self.ensemble.wait("every client is disconnected", lambda: all(worker.client is None for worker in self.workers))
+    def acknowledged_since(self, moment):
+        """Counts the successful writes to registers that were sent after `moment`. The response to an earlier write may
+        still be unread, so comparing two results of `acknowledged` is not exact."""
+        return sum(each.kind in ("write", "cas") and each.outcome == DONE and each.invoked > moment
+                   for worker in self.workers for each in list(worker.operations))
 
     def acknowledged(self):
         return sum(worker.writes for worker in self.workers)

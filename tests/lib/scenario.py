@@ -146,13 +146,11 @@ def outcomes(title, chosen, kinds, options):
         reports = []
         for ended in as_completed([pool.submit(run_apart, *one) for one in due]):
             name, done = ended.result()
-            if done.returncode == 0:
-                print(done.stdout, end="", flush=True)
-            else:
-                print(f"{name} failed; its output follows at the end", flush=True)
+            print(done.stdout, end="", flush=True)
+            if done.returncode != 0:
                 reports.append(done.stdout)
             yield name, done.returncode != 0
-    # CI keeps only the end of the output.
+    # CI keeps only the end of the output, so repeat the reports of failed scenarios there.
     print(*reports, sep="", end="", flush=True)
 
 

@@ -125,6 +125,7 @@ impl Leader {
         if self.phase != LeaderPhase::Established {
             return;
         }
+        self.lift_limit_if_done();
         // Each iteration commits only as far as the next reconfiguration, because the proposals after it need a
         // different quorum.
         while self.retires_at_tick.is_none() && self.commit_up_to_a_reconfiguration() {}
@@ -142,11 +143,12 @@ impl Leader {
     fn commit_up_to_a_reconfiguration(&mut self) -> bool {
         let mut acks = vec![(self.durable, self.options.my_id)];
         acks.extend(self.links.values().filter(|link| link.has_joined()).map(|link| (link.acked, link.server)));
-        let batches_max = self.batches_allowed();
         let Some(held) = self.held_at_present(acks) else { return false };
         let whole =
             self.outstanding.iter().take_while(|proposal| proposal.zxid <= held).filter(|proposal| proposal.ends_batch);
-        let Some(through) = whole.take(batches_max).last().map(|proposal| proposal.zxid) else { return false };
+        let Some(through) = whole.take(self.batches_allowed()).last().map(|proposal| proposal.zxid) else {
+            return false;
+        };
         let reconfigures = self.reconfiguration == Some(through);
         // A reconfiguration can require a new leader. In that case, choose the voter that has acknowledged the most
         // proposals.

@@ -74,9 +74,9 @@ pub const LINKS_MAX: usize = 512;
 
 /// The leader steps down at twice this number of uncommitted proposals, because its learners do not keep up.
 ///
-/// The leader itself applies no back-pressure. Each server's shards do: they stop reading from clients when their
-/// unanswered requests reach `ShardOptions::queued_bytes_max`. That limit applies per server, so a stalled quorum can
-/// still make the leader step down.
+/// The leader does not slow clients down to stay below this limit. Each server's shards do: they stop reading from
+/// clients when their unanswered requests reach `ShardOptions::queued_bytes_max`. That bound applies per server, so a
+/// stalled quorum can still make the leader step down.
 pub const OUTSTANDING_MAX: usize = 1 << 18;
 
 /// The leader also steps down when its uncommitted proposals take twice this many bytes. See [`OUTSTANDING_MAX`].
@@ -319,7 +319,7 @@ pub struct Leader {
     /// this leader's own.
     promised_beyond: Option<Epoch>,
     keys: Keys,
-    throttle: Option<Throttle>,
+    throttle: Throttle,
     actions: VecDeque<LeaderAction>,
 }
 
@@ -371,7 +371,7 @@ impl Leader {
             established: None,
             promised_beyond: None,
             keys: Keys::default(),
-            throttle: None,
+            throttle: Throttle::Off { rests_until: now },
             actions: VecDeque::new(),
             options,
         };
@@ -644,7 +644,7 @@ impl Leader {
     /// quorum has acknowledged.
     pub fn poll(&mut self) -> Option<LeaderAction> {
         // While commits are slowed down, a commit can become due without a new ACK.
-        if (self.acks_changed || self.throttle.is_some()) && self.actions.is_empty() {
+        if (self.acks_changed || self.throttle.is_on()) && self.actions.is_empty() {
             self.acks_changed = false;
             self.commit_what_a_quorum_holds();
         }

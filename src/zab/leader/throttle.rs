@@ -7,22 +7,30 @@
 //! previous round. Normally, each round is much smaller than the previous one. If a round does not shrink by half, the
 //! leader halves the rate at which it commits. To clients, this looks like a slower disk.
 //!
-//! Four rules limit the harm that a very slow or hostile learner can do:
+//! These rules limit the harm that a very slow or hostile learner can do:
 //! - Only a voter can slow down commits. An observer or a server outside the configuration cannot.
-//! - The rate never falls below half of the highest rate that was measured during the catch-up.
-//! - The rate never falls below two pieces of the history per second, which is 8 MiB/s.
-//! - The leader returns to full speed if the voter falls further behind despite the slower commits.
+//! - The limit is at least two pieces of the history per second, which is 8 MiB/s.
+//! - The limit delays a commit by about one second at most ([`DELAY_MAX`]).
+//! - The limit ends if the voter falls further behind, or if it takes too long to join ([`ROUNDS_MAX`]).
+//! - After a limit, the leader runs at full speed for at least as long as that limit lasted.
 
 use std::time::Duration;
 
-use super::link::Handshake;
-use super::{Leader, LeaderAction, LinkId};
+use super::link::{Handshake, Link};
+use super::{Leader, LeaderAction, LinkId, OUTSTANDING_BYTES_MAX, OUTSTANDING_MAX};
 use crate::ids::Zxid;
 use crate::time::Instant;
 use crate::zab::History;
 
-/// The lowest commit rate, in pieces ([`History::piece_bytes`]) per second.
+/// The lowest limit, in pieces ([`History::piece_bytes`]) per second.
 const PIECES_PER_SECOND_MIN: u64 = 2;
+
+/// The leader exceeds the limit if the waiting proposals would need longer than this to commit. Some clients keep
+/// sending without waiting for responses. Their proposals would otherwise pile up until the leader steps down.
+const DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// A limit lasts at most this many times as long as the round that caused it.
+const ROUNDS_MAX: u32 = 16;
 
 /// Timers fire late. Later commits may make up for this much lost time.
 const SLACK: Duration = Duration::from_millis(10);
@@ -38,20 +46,42 @@ pub(super) struct Round {
     /// The size of the records that this round sends, in bytes. `None` in the first round, which sends the snapshot or
     /// the DIFF.
     bytes: Option<u64>,
-    /// The highest commit rate of all earlier rounds, in bytes per second.
-    peak_rate: u64,
 }
 
-/// A limit on the commit rate.
+/// Whether the leader limits its commit rate.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Throttle {
+pub(super) enum Throttle {
+    /// There is no limit. A round that began before `rests_until` cannot cause one.
+    Off {
+        rests_until: Instant,
+    },
+    On(Limit),
+}
+
+impl Throttle {
+    pub(super) const fn is_on(&self) -> bool {
+        matches!(self, Self::On(_))
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limit {
     /// The link of the voter that is catching up.
     link: LinkId,
     bytes_per_second: u64,
     /// How far the voter was behind when the limit was set, in bytes. The limit ends if a later round gets larger.
     behind_bytes: u64,
+    began: Instant,
+    expires_at: Instant,
     /// The next batch may commit at this time.
     resumes_at: Instant,
+}
+
+impl Limit {
+    /// The time that it takes to commit `bytes` at this rate.
+    const fn time_for(&self, bytes: usize) -> Duration {
+        Duration::from_micros(bytes as u64 * 1_000_000 / self.bytes_per_second)
+    }
 }
 
 impl Leader {
@@ -60,10 +90,13 @@ impl Leader {
         self.proposed_bytes - self.outstanding_bytes as u64
     }
 
+    fn is_joining_voter(&self, link: &Link) -> bool {
+        link.stage < Handshake::Serving && !link.observer && self.options.is_participant(link.server)
+    }
+
     /// Returns the first round of a catch-up that begins now.
     pub(super) fn first_round(&self, history: &History) -> Round {
-        let (through, committed_bytes) = (history.last_record(), self.committed_bytes());
-        Round { began: self.now, through, committed_bytes, bytes: None, peak_rate: 0 }
+        Round { began: self.now, through: history.last_record(), committed_bytes: self.committed_bytes(), bytes: None }
     }
 
     /// Starts the next round for the learner on link `id`, if the current round has been sent. Limits the commit rate
@@ -73,47 +106,59 @@ impl Leader {
         let Some(link) = self.links.get_mut(&id) else { return };
         let Some(ended) = link.round.filter(|round| link.taken >= round.through) else { return };
         let behind_bytes = next.committed_bytes - ended.committed_bytes;
-        let micros = next.began.since(ended.began).as_micros().max(1);
-        let rate = u64::try_from(u128::from(behind_bytes) * 1_000_000 / micros).unwrap_or(u64::MAX);
-        // A batch commits all at once, so a small round can show a rate that clients do not sustain.
-        let piece_bytes = history.piece_bytes() as u64;
-        let is_large = behind_bytes > piece_bytes;
-        let peak_rate = if is_large { ended.peak_rate.max(rate) } else { ended.peak_rate };
-        link.round = Some(Round { bytes: Some(behind_bytes), peak_rate, ..next });
+        link.round = Some(Round { bytes: Some(behind_bytes), ..next });
 
         // If clients write more than twice as fast as the learner receives, half the rate would not help.
         let gains_slowly = ended.bytes.is_some_and(|sent| sent / 2 < behind_bytes && behind_bytes < 2 * sent);
-        let bytes_per_second = (peak_rate / 2).max(PIECES_PER_SECOND_MIN * piece_bytes);
-        let (server, is_voter) = (link.server, self.options.is_participant(link.server));
-        if is_voter && is_large && gains_slowly && bytes_per_second < rate && self.throttle.is_none() {
-            self.throttle = Some(Throttle { link: id, bytes_per_second, behind_bytes, resumes_at: self.now });
-            self.act(LeaderAction::Throttled { server, bytes_per_second });
+        let is_rested = matches!(self.throttle, Throttle::Off { rests_until } if rests_until <= ended.began);
+        if gains_slowly && is_rested && self.is_joining_voter(&self.links[&id]) {
+            self.set_limit(id, behind_bytes, self.now.since(ended.began), history.piece_bytes() as u64);
+        }
+    }
+
+    /// Halves the commit rate after a round that took `took`. During that round, `behind_bytes` were committed.
+    fn set_limit(&mut self, link: LinkId, behind_bytes: u64, took: Duration, piece_bytes: u64) {
+        let rate = u64::try_from(u128::from(behind_bytes) * 1_000_000 / took.as_micros().max(1)).unwrap_or(u64::MAX);
+        let bytes_per_second = (rate / 2).max(piece_bytes.saturating_mul(PIECES_PER_SECOND_MIN));
+        // A voter that lacks only one piece gets it at once, and then joins.
+        if behind_bytes > piece_bytes && (1..rate).contains(&bytes_per_second) {
+            let (began, expires_at) = (self.now, self.now + took * ROUNDS_MAX);
+            let limit = Limit { link, bytes_per_second, behind_bytes, began, expires_at, resumes_at: began };
+            self.throttle = Throttle::On(limit);
+            self.act(LeaderAction::Throttled { server: self.links[&link].server, bytes_per_second });
+        }
+    }
+
+    /// Removes the limit if the voter has joined or left, or if the limit does not help.
+    pub(super) fn lift_limit_if_done(&mut self) {
+        let Throttle::On(limit) = self.throttle else { return };
+        let round = self.links.get(&limit.link).filter(|link| self.is_joining_voter(link)).and_then(|link| link.round);
+        let gains = |round: Round| self.committed_bytes() - round.committed_bytes <= limit.behind_bytes;
+        if !round.is_some_and(gains) || self.now >= limit.expires_at {
+            self.throttle = Throttle::Off { rests_until: self.now + self.now.since(limit.began) };
+            self.act(LeaderAction::Unthrottled);
         }
     }
 
     /// Returns how many of the acknowledged batches may commit now.
-    pub(super) fn batches_allowed(&mut self) -> usize {
-        let Some(throttle) = self.throttle else { return usize::MAX };
-        let joining = self.links.get(&throttle.link).filter(|link| link.stage < Handshake::Serving);
-        let helps = |round: Round| self.committed_bytes() - round.committed_bytes <= throttle.behind_bytes;
-        if joining.and_then(|link| link.round).is_some_and(helps) {
-            return usize::from(throttle.resumes_at <= self.now);
-        }
-        self.throttle = None;
-        self.act(LeaderAction::Unthrottled);
-        usize::MAX
+    pub(super) fn batches_allowed(&self) -> usize {
+        let Throttle::On(limit) = &self.throttle else { return usize::MAX };
+        let is_crowded = limit.time_for(self.outstanding_bytes) > DELAY_MAX
+            || self.outstanding.len() >= OUTSTANDING_MAX / 2
+            || self.outstanding_bytes >= OUTSTANDING_BYTES_MAX / 2;
+        usize::from(limit.resumes_at <= self.now || is_crowded)
     }
 
     /// Delays the next commit, after a commit of `bytes`. Does nothing if the commit rate is not limited.
     pub(super) fn charge_commit(&mut self, bytes: usize) {
-        if let Some(throttle) = &mut self.throttle {
-            let cost = Duration::from_micros(bytes as u64 * 1_000_000 / throttle.bytes_per_second);
-            throttle.resumes_at = throttle.resumes_at.max(self.now - SLACK) + cost;
+        if let Throttle::On(limit) = &mut self.throttle {
+            limit.resumes_at = limit.resumes_at.clamp(self.now - SLACK, self.now) + limit.time_for(bytes);
         }
     }
 
     /// The time at which delayed commits continue. `None` if no commit is being delayed.
     pub(super) fn commits_resume_at(&self) -> Option<Instant> {
-        self.throttle.map(|throttle| throttle.resumes_at).filter(|at| self.now < *at && !self.outstanding.is_empty())
+        let Throttle::On(limit) = &self.throttle else { return None };
+        Some(limit.resumes_at).filter(|at| self.now < *at && !self.outstanding.is_empty())
     }
 }

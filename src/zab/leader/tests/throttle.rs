@@ -15,6 +15,8 @@ struct Race {
     leader: Leader,
     history: History,
     now: Instant,
+    /// The client writes only while fewer than this many of its writes are uncommitted.
+    window: usize,
     /// The bytes that are queued for the learner.
     queued: u64,
     /// The limit from each [`LeaderAction::Throttled`].
@@ -31,7 +33,16 @@ impl Race {
         leader.link_opened(NOW, B);
         leader.packet(NOW, B, info(kind, server, 0), &history);
         leader.packet(NOW, B, ack_epoch(0, Zxid::ZERO), &history);
-        Self { leader, history, now: NOW, queued: 0, limits: Vec::new(), is_throttled: false, has_joined: false }
+        Self {
+            leader,
+            history,
+            now: NOW,
+            window: 4,
+            queued: 0,
+            limits: Vec::new(),
+            is_throttled: false,
+            has_joined: false,
+        }
     }
 
     /// Runs for `steps`, while the learner receives at `percent` of the full rate. Returns the number of commits.
@@ -53,7 +64,7 @@ impl Race {
     }
 
     fn write(&mut self) {
-        if self.leader.outstanding() < 4 {
+        if self.leader.outstanding() < self.window {
             let zxid = zxid(5, self.leader.last_proposed().counter() + 1);
             self.leader.propose(self.now, zxid, filler(), true);
             self.leader.durable(zxid);
@@ -166,4 +177,34 @@ fn the_limit_ends_when_the_voter_disconnects() {
     race.leader.link_closed(B);
     assert!(actions(&mut race.leader).contains(&LeaderAction::Unthrottled));
     assert_eq!(race.leader.outstanding(), 0, "the delayed commits follow at once");
+}
+
+#[test]
+fn proposals_do_not_pile_up_if_the_client_never_waits() {
+    let mut race = Race::new(VOTER, 10_000);
+    race.window = usize::MAX;
+    for _ in 0..8000 {
+        race.run(1, 55);
+        // At half the rate, 500 records commit in one second.
+        assert!(race.leader.outstanding() <= 502);
+    }
+    assert!(!race.limits.is_empty());
+}
+
+/// Each speed is too low to join. The learner may be slow, or it may pace its reads on purpose.
+#[test]
+fn a_voter_that_never_joins_does_not_slow_the_leader_for_good() {
+    for percent in [35, 40, 50, 51] {
+        let mut race = Race::throttled(10_000);
+        let commits = race.run(30_000, percent);
+        assert!(!race.has_joined && commits > 22_500, "{commits} commits at {percent} %");
+        assert!(race.limits.iter().all(|limit| *limit > FULL_RATE * 49 / 100), "{:?}", race.limits);
+    }
+}
+
+#[test]
+fn the_limit_ends_when_a_reconfiguration_removes_the_voter() {
+    let mut race = Race::throttled(10_000);
+    race.leader.options.membership = Arc::new(Membership::parse_text("server.1=a:1:2\nserver.2=b:1:2").unwrap());
+    assert!(actions(&mut race.leader).contains(&LeaderAction::Unthrottled));
 }
