@@ -265,6 +265,7 @@ pub fn keep_own(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ids::HistoryId;
     use crate::storage::sim_disk::SimDisk;
 
     fn standing(epoch: u32, counter: u32, time_ms: i64) -> Standing {
@@ -327,6 +328,22 @@ mod tests {
             assert_eq!(decide(&then, None, Some(&own(2, 50, 2000))), Decision::Own);
             let expected = if is_member { Decision::Apache } else { Decision::Unknown };
             assert_eq!(decide(&later, None, Some(&own(2, 50, 2000))), expected);
+        }
+    }
+
+    /// An interrupted import and a restore both leave the current epoch at 0. Only the import must be finished.
+    #[test]
+    fn a_restored_member_keeps_current_epoch_0() {
+        let apache = standing(2, 10, 1000);
+        let restored = HistoryId::UNKNOWN.after_restore(1 << 60, true);
+        for (history, expected) in [(HistoryId::UNKNOWN, Epoch(2)), (restored, Epoch(0))] {
+            let mut disk = SimDisk::new(1);
+            let epochs = Epochs { accepted: Epoch(2), current: Epoch(0), in_doubt: false, history };
+            epochs::save(&mut disk, epochs.into()).expect("disk space");
+            let own = OwnEnd { zxid: apache.last(), epochs, time_ms: None };
+            keep_own(&mut disk, apache, &own, true, false).expect("disk space");
+            let saved = epochs::read(&mut disk, own.zxid).expect("valid epochs").epochs;
+            assert_eq!(saved.current, expected, "{history:?}");
         }
     }
 }

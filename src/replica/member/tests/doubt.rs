@@ -52,3 +52,20 @@ fn a_member_adopts_the_history_id_within_an_epoch() {
     let epochs = epochs(&world, 1);
     assert_eq!((epochs.current, epochs.history), (Epoch(1), name));
 }
+
+/// A newly restored member rejects a leader that lacks its history id, because following would undo the restore. A
+/// member that returned to currentEpoch 0 by losing records must follow, even an Apache leader that sends no id.
+#[test]
+fn a_restored_member_that_has_lost_records_follows_a_leader_without_its_history_id() {
+    for (in_doubt, expected) in [(false, Standing::Looking), (true, Standing::Following)] {
+        let mut world = World::new();
+        world.run(2_000);
+        let session = world.open_session(1);
+        world.create(1, session, 1, "/data");
+        let history = HistoryId::UNKNOWN.after_restore(1 << 60, true);
+        change_epochs(&mut world, |epochs| Epochs { current: Epoch(0), in_doubt, history, ..epochs });
+        world.has_apache_leader = true;
+        lose_leader(&mut world, &[1], &[1, 2, 3]);
+        assert_eq!(world.standings(), [expected, Standing::Following, Standing::Leading], "in doubt: {in_doubt}");
+    }
+}
