@@ -71,6 +71,18 @@ pub(super) fn mark_if_others_have_history(cx: &mut Context<'_>) {
     }
 }
 
+/// Saves the in-doubt mark when this member has no data and is about to receive a leader's snapshot at `zxid`.
+///
+/// The election normally causes the mark earlier. But Apache servers repeat their last vote on a new connection,
+/// however old it is. A vote from the ensemble's first election shows no data.
+pub(super) fn mark_if_snapshot_has_history(cx: &mut Context<'_>, zxid: Zxid) {
+    // The first leader of an ensemble starts at this zxid.
+    let has_history = zxid > Zxid::new(Epoch(1), 0);
+    if has_history && is_in_doubt(cx) && !cx.disk.epochs_to_be().in_doubt {
+        save_mark(cx, true);
+    }
+}
+
 pub(super) fn save_mark(cx: &mut Context<'_>, in_doubt: bool) {
     cx.disk.save_epochs(cx.core, EpochChange { in_doubt: Some(in_doubt), ..EpochChange::default() });
 }

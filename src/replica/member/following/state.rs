@@ -364,6 +364,7 @@ impl Following {
             }
             LearnerAction::ReceiveSnapshot { zxid } => {
                 self.note_synchronization("SNAP");
+                doubt::mark_if_snapshot_has_history(cx, zxid);
                 let options = *cx.core.pipeline().tree().options();
                 self.uplink.begin_snapshot(SnapReader::new(options, zxid, Limits::default()));
             }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::replica::member::disk::Disk;
+use crate::wire::election::{Notification, ServerState};
 
 /// Disconnects `learners` from their leader, server 3. Then runs the simulation with only the servers that `up` lists.
 /// To keep the leader running, include 3 in `up`.
@@ -68,4 +69,32 @@ fn a_restored_member_that_has_lost_records_follows_a_leader_without_its_history_
         lose_leader(&mut world, &[1], &[1, 2, 3]);
         assert_eq!(world.standings(), [expected, Standing::Following, Standing::Leading], "in doubt: {in_doubt}");
     }
+}
+
+/// The other servers repeat their votes from the first election, which show no data. Their current answers arrive only
+/// after the wiped member has chosen its leader.
+#[test]
+fn a_wiped_member_is_marked_as_in_doubt_even_if_outdated_votes_show_no_data() {
+    let mut world = World::new();
+    world.run(2_000);
+    let session = world.open_session(1);
+    world.create(1, session, 1, "/data");
+    let membership = member(&world.servers[&1]).configurations().active().clone();
+    let wiped = replica(1, &membership, pipeline::Options::default(), world.now());
+    world.servers.insert(1, wiped);
+    world.events.push_back((1, Event::room(u64::MAX / 2, false)));
+    world.events.push_back((3, Event::LinkClosed(world.links.remove(&1).unwrap().2)));
+    (world.paused, world.installing) = ([2, 3].into(), Some(Vec::new()));
+    // The member first collects the votes, and then counts them.
+    for from in [2, 3, 2, 3] {
+        let (state, leader, zxid, mut bytes) = (ServerState::Looking, ServerId(3), Zxid::ZERO, Vec::new());
+        Notification { state, leader, zxid, election_epoch: 5, peer_epoch: 0, version: 1, config: None }
+            .encode(&mut bytes);
+        world.events.push_back((1, Event::Notification { from: ServerId(from), bytes }));
+    }
+    world.run(500);
+    assert!(matches!(member(&world.servers[&1]).role(), Role::Following(_)) && !epochs(&world, 1).in_doubt);
+    world.paused.clear();
+    world.run(500);
+    assert!(epochs(&world, 1).in_doubt);
 }
