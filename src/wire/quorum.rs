@@ -291,11 +291,16 @@ impl ForwardedRequest {
 
     /// Encodes the request as packet data.
     pub fn to_bytes(&self) -> Bytes {
-        let mut out = Vec::with_capacity(16 + self.body.len());
-        out.put_i64(self.session.0);
-        out.put_i32(self.cxid);
-        out.put_i32(self.op.0);
-        out.put_bytes(&self.body);
+        Self::encode(self.session, self.cxid, self.op, &self.body)
+    }
+
+    /// Like [`Self::to_bytes`], for a caller that has only borrowed the body.
+    pub fn encode(session: SessionId, cxid: i32, op: OpCode, body: &[u8]) -> Bytes {
+        let mut out = Vec::with_capacity(16 + body.len());
+        out.put_i64(session.0);
+        out.put_i32(cxid);
+        out.put_i32(op.0);
+        out.put_bytes(body);
         out.into()
     }
 }

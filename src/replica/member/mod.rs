@@ -16,6 +16,7 @@
 
 mod advice;
 mod backoff;
+mod buffers;
 mod configurations;
 mod context;
 mod disk;

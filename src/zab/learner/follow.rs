@@ -153,14 +153,14 @@ impl Learner {
     ///
     /// # Panics
     /// If synchronization is not complete. No clients are served before that.
-    pub fn request(&mut self, session: SessionId, cxid: i32, op: OpCode, body: Bytes, identities: Vec<Id<'static>>) {
+    pub fn request(&mut self, session: SessionId, cxid: i32, op: OpCode, body: &[u8], identities: Vec<Id<'static>>) {
         if !self.may_speak() {
             return;
         }
         if op == OpCode::SYNC {
             self.syncs += 1;
         }
-        let data = ForwardedRequest { session, cxid, op, body }.to_bytes();
+        let data = ForwardedRequest::encode(session, cxid, op, body);
         let authinfo = Some(identities);
         self.send(QuorumPacket { kind: PacketType::REQUEST, zxid: Zxid(-1), data: Some(data), authinfo });
     }

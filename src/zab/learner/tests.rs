@@ -588,7 +588,7 @@ fn pings_are_answered_with_the_touched_sessions_in_order() {
 fn syncs_requests_and_revalidations() {
     let mut learner = following(false);
     assert_eq!(feed(&mut learner, [packet(PacketType::SYNC, Zxid::ZERO)]), [], "no sync was requested");
-    learner.request(SessionId(9), 4, OpCode::SYNC, Bytes::from_static(b"/"), Vec::new());
+    learner.request(SessionId(9), 4, OpCode::SYNC, b"/", Vec::new());
     learner.revalidate(SessionId(9), 4000, None);
     let sent = actions(&mut learner);
     let [LearnerAction::Send(request), LearnerAction::Send(revalidate)] = &sent[..] else { panic!("{sent:?}") };

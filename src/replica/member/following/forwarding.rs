@@ -2,7 +2,6 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use bytes::Bytes;
 use foldhash::fast::FixedState;
 
 use super::waiting::{Waiting, WaitingLines};
@@ -40,8 +39,7 @@ struct Returning {
 
 /// Asks the leader to create a global session, that is, one that all members know.
 fn request_session(zab: &mut Learner, session: SessionId, timeout_ms: i32) {
-    let body = Bytes::copy_from_slice(&timeout_ms.to_be_bytes());
-    zab.request(session, 0, OpCode::CREATE_SESSION, body, Vec::new());
+    zab.request(session, 0, OpCode::CREATE_SESSION, &timeout_ms.to_be_bytes(), Vec::new());
 }
 
 /// The methods that forward writes and `sync` requests to the leader.
@@ -86,8 +84,7 @@ impl Forwarding {
                 // Forward a write at once, even if an earlier `sync` from the same client is still unanswered. Reads
                 // that the client sent between the `sync` and the write wait for the `sync`, and must not see the
                 // write. That is guaranteed, because the leader answers the `sync` before it commits the write.
-                let (body, identities) = (Bytes::copy_from_slice(request.body), write.identities.to_vec());
-                zab.request(write.session, write.xid.0, write.op, body, identities);
+                zab.request(write.session, write.xid.0, write.op, request.body, write.identities.to_vec());
             }
         }
     }
@@ -96,7 +93,7 @@ impl Forwarding {
     pub(super) fn send_own_sync(&mut self, zab: &mut Learner, session: SessionId) {
         let mut path = Vec::new();
         path.put_ustring(CONFIG_PATH);
-        zab.request(session, 0, OpCode::SYNC, path.into(), Vec::new());
+        zab.request(session, 0, OpCode::SYNC, &path, Vec::new());
         self.waiting.push_own_sync();
     }
 

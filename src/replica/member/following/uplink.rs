@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::ids::ServerId;
 use crate::replica::core::Core;
 use crate::replica::event::{Action, DialId};
+use crate::replica::member::buffers::take_filled;
 use crate::replica::member::context::StepDown;
 use crate::storage::apache::{Pushed, SnapReader};
 use crate::time::Instant;
@@ -122,7 +123,7 @@ impl Uplink {
 
     pub(super) fn flush(&mut self, core: &mut Core) {
         if !self.out.is_empty() {
-            core.emit(Action::ToLeader(self.dial, std::mem::take(&mut self.out)));
+            core.emit(Action::ToLeader(self.dial, take_filled(&mut self.out)));
         }
     }
 }

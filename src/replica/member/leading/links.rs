@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use crate::ids::{ServerId, Zxid};
 use crate::replica::core::{Core, SyncKind};
 use crate::replica::event::{Action, LinkId};
+use crate::replica::member::buffers::take_filled;
 use crate::replica::message::LinkReport;
 use crate::time::WallTime;
 use crate::wire::quorum::{PacketReader, QuorumPacket};
@@ -57,7 +58,7 @@ impl Link {
 
     fn flush(&mut self, core: &mut Core, link: LinkId) {
         if !self.out.is_empty() {
-            core.emit(Action::ToLink(link, std::mem::take(&mut self.out)));
+            core.emit(Action::ToLink(link, take_filled(&mut self.out)));
         }
     }
 }
