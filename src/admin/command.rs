@@ -79,9 +79,9 @@ commands! {
 impl Command {
     /// Whether the command fails with [`NOT_SERVING`] on a member without a leader.
     ///
-    /// Unlike in Apache, `restore` works without a leader. This is needed because an operator restores an ensemble one
-    /// member at a time. A restored member does not form a quorum with unrestored members, so the last unrestored
-    /// members have no leader.
+    /// Unlike in Apache, `restore` works without a leader. An operator restores an ensemble one member at a time, and
+    /// restored members do not form a quorum with unrestored ones. The last members therefore have no leader when the
+    /// operator restores them.
     pub const fn needs_serving(self) -> bool {
         !matches!(
             self,

@@ -217,9 +217,9 @@ names! {
         /// The time from the arrival of a write request until its response. This metric has the same values as
         /// `Update`, but only ensemble members report it.
         WriteCommitProc = "write_commitproc_time_ms",
-        /// The time that this server takes to commit a write and make it visible, if the client sent the write to
-        /// another server. The value is an approximation: it is the duration of the replica's whole loop iteration that
-        /// commits the write.
+        /// For a write that a client sent to another server: the time that this server takes to commit it and make it
+        /// visible. This is an approximation: the server records the duration of the replica's whole loop iteration in
+        /// which the write is committed.
         ServerWriteCommitted = "server_write_committed_time_ms",
     }
 }

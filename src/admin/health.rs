@@ -34,8 +34,8 @@ pub enum State {
     Stuck,
     /// The server is shutting down.
     Stopping,
-    /// The server does not serve clients, and gives no reason. Only the `status` subcommand uses this state. It needs
-    /// the state because responses from a client port or from an Apache server contain no reason.
+    /// The server does not serve clients, and gives no reason. Only the `status` subcommand uses this state, because
+    /// responses from a client port or from an Apache server contain no reason.
     NotServing,
 }
 

@@ -1,5 +1,5 @@
-//! Prints the JSON responses of admin commands. The layout is that of Jackson's pretty printer, which Apache uses. It
-//! matters because health checks search the response for exact text, such as `"error" : null`.
+//! Prints the JSON responses of admin commands. The layout is that of Jackson's pretty printer, which Apache uses. The
+//! layout must match because health checks search the response for exact text, such as `"error" : null`.
 //!
 //! This module prints JSON itself, because serde_json cannot print floats as Java does (`1.0E-4`). It uses serde_json
 //! only to escape strings.

@@ -53,8 +53,7 @@ pub struct LearnerFigures {
     pub ack_latency: Option<Histogram>,
 }
 
-/// The sums of the limits and of the usage of all quotas in a namespace. If a quota leaves a value unset, it adds -1 to
-/// that value's sum, as in Apache.
+/// The limits and the usage, each summed over all quotas in a namespace. An unset value counts as -1, as in Apache.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct QuotaSums {
     pub(super) count_limit: i64,

@@ -21,7 +21,7 @@ pub struct Status {
     pub server: ServerStatus,
     /// `conf`, `envi`: values that are constant while the server runs.
     pub about: About,
-    /// `cons`, `stat`, `dump`: all connections, including the one that sent the command.
+    /// All connections, including the one that sent the command, for `cons`, `stat` and `dump`.
     pub connections: Vec<ConnectionStatus>,
     /// The sessions and their ephemeral znodes, for `dump`.
     pub sessions: SessionStatus,

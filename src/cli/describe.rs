@@ -164,8 +164,8 @@ fn txn_json(txn: &Txn<'_>, data: Data) -> Value {
     }
 }
 
-/// Adds the field `data_len` to the JSON object `value`. It is null if `bytes` is `None`. With `Data::Whole`, also adds
-/// the bytes in Base64 as the field `data`.
+/// Adds the field `data_len` to the JSON object `value`. With `Data::Whole`, also adds the bytes in Base64 as the field
+/// `data`. The added fields are null if `bytes` is `None`.
 pub(super) fn put_data(value: &mut Value, bytes: Option<&[u8]>, data: Data) {
     value["data_len"] = json!(bytes.map(<[u8]>::len));
     if data == Data::Whole {

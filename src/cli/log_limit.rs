@@ -2,8 +2,8 @@
 //! server ids are counted separately.
 //!
 //! Any client can cause the same log line many times, for example with invalid data or wrong passwords. Without a
-//! limit, these lines could fill the disk. Each call site may log a burst of [`LINES_MAX`] lines, and after that one
-//! line per [`PERIOD`]. Further lines are suppressed, and their number is logged at the end of the period or at exit.
+//! limit, these lines could fill the disk. Each call site may log a burst of [`LINES_MAX`] lines, then one line per
+//! [`PERIOD`]. Further lines are suppressed, and their number is logged at the end of the period or at exit.
 //!
 //! Each call site counts its lines separately for each subject. The subject is the address that the line names, or the
 //! server id if the line names no address. A flood of lines about one address therefore does not suppress lines about

@@ -49,8 +49,8 @@ pub(super) fn start(args: &LogArgs) -> Result<(), String> {
     started.map_err(|error| error.to_string())
 }
 
-/// Rejects a log filter that contains an unknown target. The filter's parser treats any unknown word as a target, so
-/// without this check a typo would turn off all logging.
+/// Rejects a log filter that contains an unknown target. The parser would accept a mistyped level as a target and
+/// enable only that target, which would turn off all logging.
 fn check_targets(filter: &str) -> Result<(), String> {
     const TARGETS: [&str; 6] = ["server", "ensemble", "storage", "import", "client", "http"];
     let is_known = |name: &&str| TARGETS.contains(name) || name.parse::<LevelFilter>().is_ok();

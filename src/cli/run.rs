@@ -100,8 +100,8 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     let is_marked = config::take_initialize(&storage.data_dir)?;
     let has_lost_log = config::check_log(&storage.data_dir, &storage.data_log_dir, is_marked)?;
     let mut options = server_options(&config)?;
-    // `check_log` must come first, because it stops the startup if this server's log is missing. Without that log,
-    // Apache's data would look newer than this server's, and this call would import it.
+    // `check_log` must run before `before_start`, because it stops the startup if this server's log is missing. Without
+    // that log, Apache's data would look newer than this server's, and `before_start` would import it.
     takeover::before_start(&config, &options)?;
     finish_restore(&config, &options)?;
     let staging = Staging::of(&options);
@@ -223,12 +223,12 @@ fn check_keys(config: &Config, are_unknown_allowed: bool) -> Result<(), Failure>
     Err(Failure::new(EXIT_FAILED, format!("unknown keys: {}", unknown.join(", ")), None, Some(advice)))
 }
 
-/// The first signal starts a clean shutdown, and a second one exits immediately. SIGHUP does not count as a second
-/// signal, because a closing terminal can send it twice.
+/// The first signal starts a clean shutdown. A second signal ends the process immediately, unless it is SIGHUP, which a
+/// closing terminal can send twice.
 ///
-/// During an import or recovery, a signal ends the process at once. That is safe, because both operations are
-/// crash-safe. Even this exit needs a signal handler: in a container the server may be PID 1, which ignores signals
-/// that have no handler.
+/// During an import or recovery, the first signal ends the process at once. Both operations are crash-safe. The
+/// signal's default action would not be enough: in a container the server may be PID 1, which ignores signals that have
+/// no handler.
 fn watch_signals(supervisor: Arc<OnceLock<Arc<Supervisor>>>) -> std::io::Result<signal::Watch> {
     let exit = |code: u8| {
         // Only the log lines need flushing: acknowledged writes are already on disk.

@@ -35,9 +35,9 @@ use crate::time::WallTime;
 /// Apache's `version-2` folder is then outdated.
 const USED: &str = "zoo-1.used";
 
-/// The name of a marker file that exists while the server sets its outdated data aside. To do that, the server renames
-/// the folder `zoo-1` in both `dataDir` and `dataLogDir`. It writes the marker first. If the process crashes before
-/// both folders are renamed, the next start finds the marker and finishes the job.
+/// The name of a marker file that exists while the server sets its outdated data aside. The server first writes the
+/// marker, then renames the folder `zoo-1` in both `dataDir` and `dataLogDir`. If the process crashes before both
+/// folders are renamed, the next start finds the marker and finishes the job.
 const SET_ASIDE: &str = "set-aside";
 
 /// The name of a file in `dataDir` that saves an ensemble member's accepted epoch during an import. The import replaces
@@ -479,9 +479,8 @@ fn no_own_data(config: &Config) -> Failure {
     Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.display()), Some("check dataDir and dataLogDir"))
 }
 
-/// Changes the owner of the files that root created in the `zoo-1` folders, so that the server can open them. Each
-/// `zoo-1` folder is given the same owner as its parent (`dataDir` or `dataLogDir`). Its files are then given the same
-/// owner as the folder. Files and folders that root does not own stay unchanged.
+/// Reassigns the `zoo-1` folders and files that root owns, so that the server can open them. Each such folder gets the
+/// same owner as its parent (`dataDir` or `dataLogDir`). Each such file then gets the same owner as its folder.
 fn give_to_owners(config: &Config) {
     for parent in [&config.storage.data_dir, &config.storage.data_log_dir] {
         let folder = config::folder(parent);

@@ -78,8 +78,8 @@ impl Builder {
     }
 
     /// How long a call waits for its response before it fails with `REQUEST_TIMEOUT`. By default a call waits as long
-    /// as the connection lasts. The client closes the connection if the server sends nothing for two thirds of the
-    /// session timeout.
+    /// as the connection lasts. Even then, a silent server cannot block a call forever: the client closes the
+    /// connection after it has received nothing for two thirds of the session timeout.
     pub const fn request_timeout(mut self, timeout: Duration) -> Self {
         self.options.request_timeout = Some(timeout);
         self

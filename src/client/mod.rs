@@ -69,7 +69,7 @@
 //! # Order
 //!
 //! - Requests are sent in xid order, and responses arrive in that order. Any other order closes the connection.
-//! - Watches and the listener receive an event before any later response reaches its caller.
+//! - Watches and the listener receive an event before the client returns any response that arrived after that event.
 
 // Each calling thread encodes and sends its own request, then waits for the response (module `handle`). A background
 // thread reads the responses (module `connection`). The module `shared` holds the state that both sides use.

@@ -160,8 +160,8 @@ impl Client {
         })
     }
 
-    /// Like [`exists`](Self::exists), but also sets a watch. It fires when the znode is created, its data changes or it
-    /// is deleted.
+    /// Like [`exists`](Self::exists), but also sets a watch. The watch fires when the znode is created or deleted, or
+    /// when its data changes.
     pub fn exists_and_watch(&self, path: &str) -> Result<(Option<Stat>, Watch), Error> {
         self.on_path("exists", path, |at| {
             let (new, watch) = NewWatch::new(WatchKind::Exist, at.clone());
@@ -179,8 +179,8 @@ impl Client {
         })
     }
 
-    /// Sets a persistent watch, which reports every change until it is removed. It misses the changes that happen while
-    /// the client is disconnected.
+    /// Sets a persistent watch, which stays active until you remove it. The watch reports every change, except those
+    /// that happen while the client is disconnected.
     pub fn watch(&self, path: &str, mode: AddWatchMode) -> Result<Watch, Error> {
         let kind = match mode {
             AddWatchMode::Persistent => WatchKind::Persistent,

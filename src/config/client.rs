@@ -21,7 +21,8 @@ pub struct ClientConfig {
     pub cnxns_max: Option<u32>,
     /// `nio.sessionlessCnxnTimeout`, milliseconds: a connection without a session is closed after this time.
     pub sessionless_timeout_ms: u32,
-    /// `jute.maxbuffer`, bytes: a longer request is refused and its connection closed.
+    /// `jute.maxbuffer`: the maximum length of a request, in bytes. The server refuses a longer request and closes the
+    /// connection.
     pub request_len_max: u32,
     /// `4lw.commands.whitelist`: the four-letter commands that are enabled.
     pub four_letter_whitelist: Whitelist,

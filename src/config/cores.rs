@@ -1,9 +1,8 @@
 //! Assignment of threads to cores.
 //!
 //! With more than four cores, the replica thread and the log thread each get their own core. With three or four cores,
-//! the two threads share a core, so that enough cores remain for the shards. In both cases they take the first cores,
-//! and each remaining core runs a shard. A larger machine therefore has the same layout as a smaller one, plus more
-//! shards.
+//! the two threads share a core, so that enough cores remain for the shards. In both cases these two threads take the
+//! first cores, and each remaining core runs a shard.
 //!
 //! If a single core handles all interrupts of the log's disk, that core is moved to the front of the core list, and the
 //! log thread runs on it. This avoids a cross-core wake-up when a disk operation completes (see `rt/interrupts.rs`). On

@@ -110,11 +110,11 @@ pub fn take_initialize(data_dir: &Path) -> Result<bool, ConfigError> {
 /// Fails if this member may have lost its data. Such a member must not vote, because it could help to elect a leader
 /// that lacks acknowledged writes (ZOOKEEPER-2325). Call this after [`prepare`].
 ///
-/// A member without data is assumed to have lost it, with two exceptions. The check passes if the operator has created
-/// the `initialize` file ([`take_initialize`]). It also passes if `db.autocreate` is true, which is the default.
+/// The check fails only if the member has no data and `db.autocreate` is false (the default is true). The operator can
+/// override it by creating the `initialize` file ([`take_initialize`]).
 ///
-/// Apache's server would let such a member wait for the others to elect a leader, and then sync from that leader. This
-/// server instead refuses to start, and leaves the decision to the operator.
+/// In Apache ZooKeeper, a member that fails this check waits for the others to elect a leader, and then syncs from that
+/// leader. This server instead refuses to start, and leaves the decision to the operator.
 pub fn check_voter(
     data_dir: &Path,
     data_log_dir: &Path,
@@ -144,25 +144,25 @@ pub fn check_voter(
 /// If there are snapshots but no log segment, either the log is lost or the snapshots were copied by hand. The operator
 /// must then confirm that the server may start anyway ([`take_initialize`]).
 ///
-/// Normal operation always leaves at least one segment. A purge keeps the active segment. Replacing or truncating the
-/// log creates the new segment before it removes the old ones.
+/// This check never fails in normal operation, because the server always keeps at least one segment. A purge keeps the
+/// active segment. When the server replaces or truncates the log, it creates the new segment before it removes the old
+/// ones.
 ///
 /// Call this function after [`prepare`].
 ///
-/// Returns true if the server may start even though its log is missing. The operator allows this by creating the
-/// `initialize` file. That file normally marks an empty server as a new member. But if the result is true, the caller
-/// must not treat the server as new. The missing log may have contained writes.
+/// Returns true if the log is missing but the operator has confirmed the start by creating the `initialize` file. The
+/// caller must then not treat the server as a new member, although that file normally marks it as one. The missing log
+/// may have contained writes.
 pub fn check_log(data_dir: &Path, data_log_dir: &Path, is_marked: bool) -> Result<bool, ConfigError> {
     let expected = folder(data_dir).join(LOG_EXPECTED);
-    // This check also accepts a log segment that is in `dataDir` by mistake. The server detects that mistake later,
-    // when it opens the storage, and gives a more helpful error there.
+    // A segment that is in `dataDir` by mistake also passes this check. The server reports that mistake with a more
+    // helpful error when it opens the storage.
     if has_segment(data_log_dir) || has_segment(data_dir) {
         return Ok(false);
     }
-    // In one case a missing log is harmless: the server crashed while replacing an empty log with a leader's snapshot.
-    // That can leave no segment, but it loses no record, so the server may start. The snapshot's `.install` file
-    // identifies this case. The log folder must also contain at least one file, because an empty folder could be an
-    // unmounted `dataLogDir`.
+    // A missing log is harmless if the server crashed while it was replacing an empty log with a leader's snapshot. No
+    // record is lost, so the server may start. The snapshot's `.install` file identifies this case. The log folder must
+    // still contain some file, because an empty folder could be an unmounted `dataLogDir`.
     let is_replaced = names(data_dir).iter().any(|name| installed_zxid(name).is_some());
     if is_replaced && !names(data_log_dir).is_empty() {
         return Ok(false);

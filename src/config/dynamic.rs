@@ -39,8 +39,8 @@
 //! The order of the file operations guarantees that a restart finds every configuration that this server has
 //! acknowledged, either as committed or as proposed.
 //!
-//! A server that has not joined yet, or was removed, has no `server.N` line in the committed configuration. It still
-//! needs its own addresses to start, so a comment in the dynamic file stores that line ([`NOT_A_MEMBER`]).
+//! A server needs the addresses in its own `server.N` line to start. The committed configuration lacks that line if the
+//! server has not joined yet, or was removed. A comment in the dynamic file then stores the line ([`NOT_A_MEMBER`]).
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -142,9 +142,9 @@ pub(super) fn versions(static_file: &Path) -> Vec<(i64, PathBuf)> {
     entries.filter_map(|entry| version(entry.path())).collect()
 }
 
-/// Whether this dynamic configuration file came with a volume that was copied from another machine. The file contains
-/// two member lists. One is the saved configuration, and the other shows the members in zoo.cfg when the file was
-/// written. The file counts as copied if the addresses in the current zoo.cfg match neither list.
+/// Whether this dynamic configuration file came with a volume that was copied from another machine. The file lists two
+/// sets of members: those of the saved configuration, and those that zoo.cfg had when the file was written. The file
+/// counts as copied if the addresses in the current zoo.cfg match neither set.
 pub(super) fn is_foreign(file: &Path, my_id: ServerId, in_zoo_cfg: &Membership) -> bool {
     let Ok(text) = fs::read_to_string(file) else { return false };
     let before: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix(IN_ZOO_CFG)).collect();

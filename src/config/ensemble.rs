@@ -1,7 +1,7 @@
 //! Parsing of the membership keys in zoo.cfg: `server.N`, `group.N`, `weight.N`, `version`.
 //!
-//! This module reads the lines, so that an error can name the line and the key. The types and the syntax of `server.N`
-//! are defined in the `quorum` module.
+//! The `quorum` module defines the types and the syntax of `server.N`. The lines themselves are read here, so that an
+//! error can name the line and the key.
 //!
 //! `group.N = a:b:c` and `weight.N = w` enable hierarchical quorums, where every participant is in exactly one group.
 //! The rules follow Apache's `QuorumPeer.QuorumServer`, `QuorumMaj` and `QuorumHierarchical`.

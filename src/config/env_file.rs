@@ -1,5 +1,5 @@
-//! Reads the shell scripts next to zoo.cfg in which many operators keep their JVM flags ([`NAMES`]). Apache's start
-//! scripts load these files with the shell's `source` command.
+//! Reads the shell scripts ([`NAMES`]) in which many operators keep their JVM flags. These files are next to zoo.cfg,
+//! and Apache's start scripts load them with the shell's `source` command.
 //!
 //! This module does not run a shell. It evaluates only plain assignments, which may contain variables and quotes:
 //! `export JVMFLAGS="$JVMFLAGS -Dkey=value"`. If a line is not a plain assignment, the module reports it, so that the

@@ -32,8 +32,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// too many concurrent handshakes slow each other down until they time out.
 const HANDSHAKES_MAX_DEFAULT: u32 = 4096;
 
-/// Lower bound for the length limit of log records. The value is high because a record can be much longer than its
-/// request. For example, a closeSession request is short, but its record lists all ephemerals of the session.
+/// The limit on a log record's length is never lower than this. The value is high because a record can be much longer
+/// than its request. For example, a closeSession request is short, but its record lists all ephemerals of the session.
 ///
 /// A record also has a header. It may also hold the path of a sequential znode, or a stat for each part of a multi.
 const RECORD_LEN_MIN: usize = 8 << 20;

@@ -71,7 +71,8 @@ const FILE_ONLY: &[&str] = &[
 const PROTECTIONS: &[(&str, &str)] =
     &[("sessionRequireClientSASLAuth", "false"), ("enforce.auth.enabled", "false"), ("allowSaslFailedClients", "true")];
 
-/// Prefixes of the properties that configure Apache's loggers. This server ignores them, except for `AUDIT_FILE`.
+/// Prefixes of the properties that configure Apache's loggers. This server ignores these properties, except those in
+/// `AUDIT_FILE`.
 const LOGGERS: &[&str] = &["auditlog.", "console.", "log.", "root.logger", "tracelog."];
 
 /// The logging properties with which Apache's server sets the path of its audit log.
@@ -94,8 +95,8 @@ pub(super) struct Flags {
 }
 
 impl Flags {
-    /// Computes the flags that `zkServer.sh` would pass to Java. It starts with `environment`, then applies the
-    /// variable assignments from the scripts in the folder of zoo.cfg.
+    /// Computes the flags that `zkServer.sh` would pass to Java. Variables come from `environment`, but assignments in
+    /// the scripts next to zoo.cfg override them.
     pub(super) fn read(environment: &Variables, folder: Option<&Path>, notices: &mut Vec<Notice>) -> Self {
         let mut variables = environment.clone();
         let mut scripts = Vec::new();

@@ -29,16 +29,15 @@ pub(super) struct MemberLines {
     is_said_elsewhere: bool,
 }
 
-/// This server's own `server.N` entry. It normally comes from the committed configuration. If it is missing there, it
-/// comes from the proposed configuration or from a comment in the dynamic file.
+/// This server's own `server.N` entry. It normally comes from the committed configuration. If that configuration does
+/// not list this server, the entry comes from the proposed configuration or from a comment in the dynamic file.
 #[derive(Clone, Debug)]
 pub(super) struct Own {
     pub(super) member: Member,
     pub(super) line: MemberLine,
-    /// Whether `clientPort` in zoo.cfg overrides the client address in `line`. This is true while the committed
-    /// configuration does not list this server, for example while the server is joining. `line` then comes from another
-    /// source, such as a proposed configuration. zoo.cfg is updated only when a configuration is committed, so it is no
-    /// mistake if `clientPort` and `line` differ.
+    /// Whether `clientPort` in zoo.cfg overrides the client address in `line`. This is true if `line` does not come
+    /// from the committed configuration, for example while this server is joining. The two addresses may then differ,
+    /// because zoo.cfg is updated only when a configuration is committed.
     pub(super) defers_to_client_port: bool,
 }
 
@@ -188,9 +187,9 @@ fn of_dynamic_file(file: &Path, version: Option<i64>) -> Result<Vec<MemberLine>,
     Ok(lines)
 }
 
-/// Returns the newest usable dynamic configuration file in `dataDir`. It considers only files that are newer than
-/// `version`, the configuration version of zoo.cfg. If it has to ignore such a file, it adds a notice to `settings`.
-/// That happens, for example, when reconfiguration is disabled.
+/// Returns the newest usable dynamic configuration file in `dataDir` that is newer than `version`, the configuration
+/// version of zoo.cfg. Adds a notice to `settings` if it has to skip a newer file, for example because reconfiguration
+/// is disabled.
 fn saved_in_data_dir(
     settings: &mut Settings,
     in_data_dir: &Path,
@@ -228,8 +227,8 @@ fn saved_in_data_dir(
 /// ZOOKEEPER-3829, they wrote this file at the start of an epoch, even without `reconfigEnabled`, and never removed it.
 /// Such a leftover file changes no members. It can be recognized by its version, which is a zxid with counter 0.
 ///
-/// This function ignores such a leftover file only if the committed configuration has no version. If it has one, the
-/// leftover file counts as a normal proposed configuration.
+/// If the committed configuration has no version, this function ignores such a leftover file. Otherwise, the file
+/// counts as a normal proposed configuration.
 fn proposed<'a>(
     committed: &[MemberLine],
     places: impl Iterator<Item = &'a Path>,

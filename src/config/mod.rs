@@ -110,8 +110,9 @@ pub struct Config {
     pub notices: Notices,
 }
 
-/// Copies zoo.cfg to `zoo.cfg.bak` if reconfigurations may rewrite it. Like Apache, the server makes this copy at every
-/// start, as long as zoo.cfg itself lists the members. A failure is only logged.
+/// Copies zoo.cfg to `zoo.cfg.bak` if reconfiguration is enabled and zoo.cfg lists the members, because a
+/// reconfiguration may then rewrite the file. Like Apache, the server does this at every start. A failure is only
+/// logged.
 pub fn back_up(config: &Config) {
     if config.tree.reconfig_enabled
         && let Some(quorum) = &config.quorum

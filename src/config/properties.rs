@@ -68,8 +68,8 @@ impl<'a> LogicalLines<'a> {
             let (natural, ended) = self.natural_line()?;
             self.last_line = self.line - usize::from(ended);
             let natural = trim_start(natural);
-            // Skip blank lines and comments until the entry has some text. A first line that contains only `\` adds no
-            // text. So blank lines and comments after it are skipped too, as in Java.
+            // Skip blank lines and comments until the logical line has some text. As in Java, they are also skipped
+            // after a first line that contains only `\`.
             if text.is_empty() {
                 begin = self.line - usize::from(ended);
                 if natural.is_empty() || natural[0] == b'#' || natural[0] == b'!' {

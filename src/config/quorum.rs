@@ -265,9 +265,9 @@ pub(super) fn read(
         );
     }
     let own = my_id.map(|id| members.own(id, multi_address)).transpose()?.flatten();
-    // If the configuration has only one participant, this server usually runs standalone. But it must not do so if it
-    // is not listed in that configuration (`is_other`). It is then still joining an ensemble, or was removed from one,
-    // and holds a copy of the ensemble's data. If it ran standalone, clients could change that copy.
+    // A server that is not listed in the configuration (`is_other`) must not run standalone, even if there is only one
+    // participant. Such a server is still joining an ensemble or was removed from one. It holds a copy of the
+    // ensemble's data, which clients could change if the server ran standalone.
     let is_other = own.as_ref().is_some_and(|own| !ensemble.members.contains_key(&own.member.id));
     let is_alone = participants == 0 || (participants == 1 && keys.standalone_enabled && !is_other);
     if is_alone && observers > 0 {

@@ -61,8 +61,7 @@ pub struct TlsConfig {
 /// The server's section in the JAAS file, unless `sasl.serverconfig` sets another.
 const SECTION_DEFAULT: &str = "Server";
 
-/// In the JAAS file, an option of the digest login module defines a user if it has this prefix. An example is
-/// `user_bob="secret"`.
+/// The prefix of the JAAS options that define users for the digest login module, as in `user_bob="secret"`.
 const USER_PREFIX: &str = "user_";
 
 /// Apache's authentication providers, by simple class name.
@@ -226,7 +225,8 @@ impl StoreSettings {
         Self::read(settings, keys)
     }
 
-    /// Reads the `ssl.quorum.trustStore.*` settings. The admin port uses this trust store.
+    /// Reads the `ssl.quorum.trustStore.*` settings. Despite their name, they configure the admin port's trust store,
+    /// as in Apache's server.
     pub(super) fn quorum_trust(settings: &mut Settings) -> Self {
         let keys = [
             "ssl.quorum.trustStore.location",
@@ -385,8 +385,8 @@ fn client_auth(settings: &mut Settings) -> Result<ClientAuth, ConfigError> {
     }
 }
 
-/// Returns the TLS versions that `ssl.enabledProtocols` lists. Without that setting, `ssl.protocol` decides: the value
-/// `TLSv1.2` allows only TLS 1.2. In all other cases, both TLS 1.2 and TLS 1.3 are allowed.
+/// Returns the TLS versions that `ssl.enabledProtocols` lists. Without that setting, returns only TLS 1.2 if
+/// `ssl.protocol` is `TLSv1.2`, and otherwise both TLS 1.2 and TLS 1.3.
 pub(super) fn protocols(settings: &mut Settings) -> Result<Vec<Protocol>, ConfigError> {
     let one = settings.text("ssl.protocol");
     let Some(setting) = settings.text("ssl.enabledProtocols").or_else(|| one.filter(|one| one.value == "TLSv1.2"))

@@ -46,7 +46,7 @@ use crate::wire::election::{NOTIFICATION_VERSION, Notification, ServerState};
 /// members than this. So the queue can fill up only with messages to unknown peers.
 const SENDS_MAX: usize = 1024;
 
-/// This server may hear of a leader that it cannot join yet. It then resends its vote after at most this time. The
+/// The longest wait before this server resends its vote, after it hears of a leader that it cannot join yet. The
 /// replies show whether that leader has gained a quorum in the meantime.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
@@ -304,8 +304,8 @@ impl Election {
         self.told.remove(&peer);
         if self.state == Some(ServerState::Looking) && self.voters.contains(&peer) && peer != self.options.my_id {
             self.send(peer);
-            // Check again whether the election may end early, without waiting for `finalizeWait`. This peer is now
-            // reachable, and it may propose a better candidate.
+            // This peer is now reachable and may propose a better candidate. So check again whether `finalizeWait` can
+            // be skipped.
             self.evaluate(now);
         }
     }
@@ -329,8 +329,9 @@ impl Election {
         }
     }
 
-    /// Sets the committed configuration. Also sets `last_seen`, the proposed configuration, if it is newer than the
-    /// committed one. If the members have changed, a server that is looking for a leader starts a new round.
+    /// Sets the committed configuration and the proposed one (`last_seen`). The proposed configuration counts only if
+    /// it is newer than the committed one. If the members have changed, a server that is looking for a leader starts a
+    /// new round.
     pub fn set_membership(&mut self, now: Instant, committed: Arc<Membership>, last_seen: Option<Arc<Membership>>) {
         let same = self.membership.same_members(&committed);
         let has_other_vote = self.adopt(committed, last_seen);
@@ -371,8 +372,8 @@ impl Election {
             let is_rejected =
                 self.voters.contains(&self.proposal.leader) && !self.membership.is_participant(self.proposal.leader);
             if is_rejected {
-                // Start a new round, because this one may never end. Our candidate is a voter in the proposed
-                // configuration, but not in the committed one. Some voters reject such a candidate.
+                // Our candidate is a voter in the proposed configuration, but not in the committed one. Some voters
+                // reject such a candidate, so this round may never end. Start a new one.
                 self.begin_round(now);
             }
             self.interval_ms = interval_ms;
@@ -578,10 +579,9 @@ impl Election {
 
     /// Counts the vote of a server that is still an observer, but is a voter in the proposed configuration.
     ///
-    /// Such an observer may already report the state `Observing`, but its notification must still count as a vote. An
-    /// observer leaves the election as soon as it receives a candidate's own vote, in which the candidate names itself.
-    /// The observer then waits for that candidate to lead. If the candidate kept waiting for the observer's vote, both
-    /// would wait forever.
+    /// The `Observing` notification of such an observer must count as a vote. The observer leaves the election as soon
+    /// as it learns that a candidate votes for itself. It then reports `Observing` and waits for that candidate to
+    /// lead. If the candidate still waited for the observer's vote, both would wait forever.
     ///
     /// Seed 947 of the simulator found this deadlock.
     ///
@@ -627,8 +627,8 @@ impl Election {
             self.votes.insert(from, vote);
             self.propose(now, if better { candidate } else { initial });
         } else if vote.election_epoch < self.round {
-            // The sender is in an older round, and learns the current round from our vote. But an Apache server ignores
-            // a vote that names no candidate. So if we have no candidate yet, adopt the sender's.
+            // The sender is in an older round and must learn the current round from our vote. An Apache server ignores
+            // a vote that names no candidate, so if we have none yet, adopt the sender's candidate.
             if self.voters.contains(&self.options.my_id) && !self.voters.contains(&self.proposal.leader) {
                 self.propose(now, self.answer_candidate(vote));
             }
@@ -646,8 +646,8 @@ impl Election {
         }
     }
 
-    /// Whether the vote `candidate` should replace the vote `proposal`. Normally the better vote wins. The exception is
-    /// a `proposal` for a server that is not a voter. It loses to a vote for any server that has voting weight.
+    /// Whether the vote `candidate` should replace the vote `proposal`. Normally the better vote wins. But if
+    /// `proposal` names a non-voter, `candidate` wins as long as it names a server with voting weight.
     fn is_improvement(&self, candidate: &Vote, proposal: &Vote) -> bool {
         let has_none = !self.voters.contains(&proposal.leader) && self.membership.weight(candidate.leader) != 0;
         has_none || candidate.is_better_than(proposal, &self.membership)
@@ -666,9 +666,9 @@ impl Election {
     /// The only way out is for the new voter to become a candidate itself. Outside this exception, a new voter does not
     /// name itself, as in Apache's `getInitId`.
     ///
-    /// The new voter names itself only in every second election round. In the other rounds it considers the candidate
-    /// in `vote`, as usual. It alternates because some voters may not know the proposed configuration, and they would
-    /// reject it as a candidate.
+    /// Some voters may not know the proposed configuration, and would reject the new voter as a candidate. So the new
+    /// voter names itself only in every second election round. In the other rounds it considers the candidate in
+    /// `vote`, as usual.
     fn answer_candidate(&self, vote: Vote) -> Vote {
         let my_id = self.options.my_id;
         let is_next_voter = self.last_seen.as_deref().is_some_and(|next| next.is_participant(my_id))
@@ -698,9 +698,9 @@ impl Election {
     /// Counts the vote of a server that already has a leader (`receivedFollowingNotification`).
     fn count_established(&mut self, now: Instant, from: ServerId, vote: Vote) {
         if vote.election_epoch == self.round {
-            // Like Apache, mark the stored vote as version 0, the old notification format. This relaxes later
-            // comparisons with new-format votes from servers that already have a leader. `agrees_with` then requires
-            // only the same leader, and ignores the epoch.
+            // Like Apache, store the vote as version 0, the old notification format. `agrees_with` then ignores the
+            // epoch when it compares this vote with a new-format vote from a server that already has a leader. Only the
+            // leader must match.
             self.votes.insert(from, Vote { version: 0, ..vote });
             let supporters = self.supporters(&self.votes, &vote);
             if self.is_following(&supporters) && self.leads_itself(&self.votes, &vote) {
@@ -719,8 +719,8 @@ impl Election {
         }
         // A leader exists or is about to be elected. Resend the vote soon, regardless of the backoff.
         self.resend_at = self.resend_at.min(now + ASK_AGAIN);
-        // Count the votes again. The sender may have supported our candidate earlier in this round, and has now chosen
-        // another leader.
+        // Count the votes again, because our candidate may have lost a supporter. The sender may have voted for it
+        // earlier in this round, before choosing another leader.
         self.evaluate(now);
     }
 

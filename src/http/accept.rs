@@ -41,17 +41,16 @@ const ACCEPTS_AT_ONCE: u32 = 8;
 /// the amount of data that one TLS key encrypts.
 const REQUESTS_MAX: u32 = 1000;
 
-/// The pause before each TLS handshake, which limits the rate of handshakes. Handshakes are expensive, so a flood of
-/// them would otherwise keep the thread too busy to accept connections. During a flood, connections queue up for their
-/// handshake. The server closes most of them before the handshake starts, to make room for new ones.
+/// The pause before each TLS handshake. It limits the rate of these expensive handshakes, so that a flood cannot keep
+/// the thread too busy to accept connections. During a flood, connections queue up for their handshake, and the server
+/// closes most of the waiting ones to make room for new connections.
 const HANDSHAKE_PAUSE: Duration = Duration::from_millis(1);
 
 /// The number of file descriptors that HTTP connections must leave free for the transaction log. The server stops if
 /// the log cannot open a file.
 ///
-/// When descriptors run short, the server refuses ZooKeeper clients first, so that HTTP health checks can still
-/// connect. To achieve this, ZooKeeper client connections must leave one third more descriptors free than HTTP
-/// connections do.
+/// ZooKeeper client connections must leave one third more descriptors free than HTTP connections do. So when
+/// descriptors run short, the server refuses ZooKeeper clients first, and HTTP health checks can still connect.
 fn files_reserved(files_max: u64) -> u64 {
     (files_max / 16 * 3).min(96)
 }

@@ -29,13 +29,12 @@ const GATHER_TIMEOUT: Duration = Duration::from_secs(10);
 /// replica's time.
 const PAUSE_FACTOR: u32 = 4;
 
-/// The longest pause between two status queries of the same kind. Without this limit, the pause would always grow with
-/// the previous query's duration. On a busy server, even a cheap query takes a long time, because it waits for other
-/// work. The limit prevents a needlessly long pause after such a query.
+/// The longest pause between two status queries of the same kind. On a busy server, even a cheap query takes a long
+/// time, because it waits for other work. Without this limit, a needlessly long pause would follow such a query.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// The longest pause after a query that lists connections, sessions or watches. This limit is higher than `PAUSE_MAX`,
-/// because such a query can keep the shards busy for most of its duration.
+/// The longest pause after a query that lists connections, sessions or watches. Such a query can keep the shards busy
+/// for a long time, so it may need a longer pause than `PAUSE_MAX` allows.
 const LISTING_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The state that all handlers share.
@@ -113,9 +112,9 @@ impl Context {
         let pause_max = if is_listing(command) { LISTING_PAUSE_MAX } else { PAUSE_MAX };
         let inspector = self.inspector()?;
         let (reply, answer) = tokio::sync::oneshot::channel();
-        // Do the work in a separate task, which holds the queue's lock (`turn`) until the pause has ended. The future
-        // of `observe` cannot keep the lock itself, because it is dropped when the HTTP client disconnects. That would
-        // release the lock early, and the next call would start without the pause.
+        // Do the work in a separate task, which holds the queue's lock (`turn`) until the pause has ended. If `observe`
+        // held the lock itself, an HTTP client that disconnects would cancel `observe` and release the lock early. The
+        // next call would then start without the pause.
         tokio::spawn(async move {
             let begun = clock::now();
             let gathering = timeout(GATHER_TIMEOUT, inspector.gather(command)).await;

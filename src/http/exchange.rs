@@ -88,9 +88,9 @@ pub(super) async fn read_body(body: Incoming, bytes_max: usize) -> Result<Bytes,
     }
 }
 
-/// Copies the body's frames into one buffer. Unlike [`BodyExt::collect`], this drops each frame at once. Even a frame
-/// of one byte keeps a whole read buffer alive. If the frames were kept, a body that arrives byte by byte would use
-/// thousands of times its size in memory.
+/// Copies the body's frames into one buffer. Unlike [`BodyExt::collect`], this function drops each frame right after
+/// copying it. Even a one-byte frame keeps a whole read buffer alive. If the frames were kept, a body that arrives byte
+/// by byte would use thousands of times its size in memory.
 async fn copy_frames<B: hyper::body::Body<Data = Bytes> + Unpin>(mut body: B) -> Result<Bytes, B::Error> {
     let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {

@@ -8,9 +8,8 @@ use super::context::Context;
 use super::exchange::{JSON, Request, Response, WithHeader, error_text, method_not_allowed, parameter, whole};
 use crate::admin::health::{Health, State};
 
-/// The states that a readiness request can accept as ready, by listing them in `?allow=`. In these states, the server
-/// does not serve all clients. An operator may still want to accept them, because they occur only if the operator
-/// enabled them in the configuration.
+/// The states that a readiness request may list in `?allow=` to count them as ready. The server does not serve all
+/// clients in these states, but it enters them only if the operator has enabled them in the configuration.
 const ALLOWABLE: [State; 2] = [State::ReadOnly, State::LeaderOnly];
 
 /// The liveness probe. It fails only if a restart would help.

@@ -38,9 +38,8 @@ pub enum Access {
     /// ACL of `/` grants no access in this case, because by default any client can change that ACL.
     #[default]
     SuperUser,
-    /// The command's `admin.*.enabled` setting is `true`, so the ACL of `/` also grants access. A client may run the
-    /// command if that ACL gives it all permissions. Permissions granted to `world:anyone` do not count. The super user
-    /// may always run the command.
+    /// The super user may run the command, and so may a client that has all permissions on `/`. Permissions granted to
+    /// `world:anyone` do not count. This variant applies if the command's `admin.*.enabled` setting is `true`.
     RootAcl,
 }
 

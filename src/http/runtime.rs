@@ -154,9 +154,8 @@ fn bind(options: &Options) -> Result<Vec<(Interface, listener::StdListener, Tran
 fn run(runtime: Runtime, stopped: oneshot::Receiver<()>) {
     // Lower this thread's priority first, so that the worker threads inherit the low priority.
     limits::lower_priority();
-    // Start one worker now, to prevent a later panic. Starting a thread can fail, for example because of a limit on
-    // threads or address space. Tokio panics on such a failure only if it has no worker at all. Workers never exit, so
-    // starting one is enough.
+    // Start one worker now, to prevent a later panic. Tokio panics if it has no worker and cannot start one, for
+    // example because of a limit on threads or address space. Workers never exit, so starting one is enough.
     drop(runtime.spawn_blocking(|| ()));
     let _ = runtime.block_on(stopped);
     // Do not wait for the workers to finish. One of them may be formatting a large response, which would delay the

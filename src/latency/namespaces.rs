@@ -50,9 +50,8 @@ impl<T: Default> Namespaces<T> {
         other.iter().for_each(|(key, value)| add(self.of_name(key.as_bytes()), value));
     }
 
-    /// Adds the values of `earlier`, like `merge`, but gives priority to the namespaces of `earlier`. They always keep
-    /// their own entries. If there are too many namespaces in total, the excess namespaces of `self` share the entry
-    /// `_other`.
+    /// Like `merge`, but the namespaces of `earlier` always keep their entries. If there are too many namespaces in
+    /// total, the excess namespaces of `self` share the entry `_other`.
     pub fn add_earlier(&mut self, earlier: &Self, add: impl Fn(&mut T, &T))
     where
         T: Clone,

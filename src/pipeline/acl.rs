@@ -31,9 +31,8 @@ fn check_slow(entry: &AclEntry, wanted: Perms, identities: &[Id<'_>], options: &
     if identities.iter().any(is_allowed) { Ok(()) } else { Err(ErrorCode::NO_AUTH) }
 }
 
-/// Whether the ACL names the client's identities and grants them all permissions. Always true for a super user. Unlike
-/// in [`check`], `world:anyone` and `skipACL` do not count, because they admit every client rather than this one in
-/// particular.
+/// Whether the ACL grants all permissions specifically to the client's identities. Always true for a super user. Unlike
+/// [`check`], this ignores `world:anyone` and `skipACL`, which admit every client.
 pub fn grants_all_by_name(entry: &AclEntry, identities: &[Id<'_>], options: &Options) -> bool {
     let granted = |id: &Id<'_>| match Scheme::named(&id.scheme, options) {
         _ if id.scheme == "super" => Perms::ALL,
@@ -47,11 +46,11 @@ pub fn grants_all_by_name(entry: &AclEntry, identities: &[Id<'_>], options: &Opt
 /// If a client has more identities than this, the results of its permission checks are cached.
 pub(super) const FEW_IDENTITIES: usize = 16;
 
-/// A size threshold that keeps an ACL from growing too large when it is stored. As in Apache, each `auth` entry of the
-/// ACL is normally replaced with a copy of all the client's identities.
+/// Limits how much an ACL grows when it is stored. As in Apache, the server normally replaces each `auth` entry with a
+/// copy of all the client's identities.
 ///
-/// If those identities total more than this many bytes, the `auth` entries are first merged into one. The ACL then
-/// stores the identities only once. The same happens if the client has more than `FEW_IDENTITIES` identities.
+/// If the client has more than `FEW_IDENTITIES` identities, or if they total more than this many bytes, the `auth`
+/// entries are first merged into one. The ACL then stores the identities only once.
 const SHORT_IDENTITIES_BYTES: usize = 1024;
 
 /// The cached result of a permission check, together with the ACL that was checked. The cache uses the ACL's memory
@@ -215,9 +214,9 @@ pub fn fixup<'a>(
     Ok(AclList::from_entries(stored.iter()))
 }
 
-/// Returns how many copies of the client's identities a stored ACL will contain. When an ACL is stored, each `auth`
-/// entry is replaced with one copy of those identities. So the result is normally `brought`, the number of `auth`
-/// entries in the request's ACL. The result is 1 if [`with_one_auth`] merges those entries first.
+/// Returns how many copies of the client's identities a stored ACL will contain. `brought` is the number of `auth`
+/// entries in the request's ACL. Each entry becomes one copy, unless [`with_one_auth`] first merges them into a single
+/// entry.
 pub(super) fn auth_entries(brought: usize, identities: &[Id<'_>]) -> usize {
     let is_long = || identities.iter().map(Acl::len_with).sum::<usize>() > SHORT_IDENTITIES_BYTES;
     if brought > 1 && (identities.len() > FEW_IDENTITIES || is_long()) { 1 } else { brought }

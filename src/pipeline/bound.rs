@@ -23,10 +23,9 @@ const ENVELOPE: usize = TxnHeader::LEN + TxnDigest::LEN + 4;
 const CREATE: usize = 4 + 11 + 4 + 4 + 8;
 
 impl Pipeline {
-    /// A tight upper bound on the size of this request's log record, in bytes. The bound depends on the current state.
-    /// It holds only if the state is unchanged when [`process`](Self::process) or
-    /// [`process_forwarded`](Self::process_forwarded) handles the request. If the request contains an ACL, this
-    /// function has to decode the request.
+    /// A tight upper bound on the size of this request's log record, in bytes. The bound holds only if the state is
+    /// unchanged when [`process`](Self::process) or [`process_forwarded`](Self::process_forwarded) handles the request.
+    /// For a create, `setACL` or `multi`, computing the bound costs an extra decoding of the request.
     pub fn record_len_bound(&self, request: &Request<'_>) -> usize {
         let identities = request.identities;
         let mut reader = Reader::new(request.body);

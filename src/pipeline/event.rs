@@ -35,8 +35,8 @@ pub fn may_hear_under(acl: &AclEntry, identities: &[Id<'_>], options: &auth::Opt
     acl::check(acl, Perms::READ, identities, options).is_ok()
 }
 
-/// Checks whether clients may be notified of changes, like [`may_hear`], but with a cache. Only clients with many
-/// identities use the cache.
+/// A cache for the results of [`may_hear`], which decides whether a client may be notified of a change. Results are
+/// cached only for clients with many identities.
 #[derive(Default)]
 pub struct Hearers(BTreeMap<Watcher, Verdicts>);
 

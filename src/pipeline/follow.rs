@@ -196,7 +196,7 @@ impl Pipeline {
         Ok(Followed { header, txn, applied, mismatch, digest_ok, created, withdraws_key, closed })
     }
 
-    /// Counts the transactions that left this server's tree with a different digest than the leader's
+    /// The number of transactions after which this server's tree digest differed from the leader's
     /// (`digest_mismatches_count`).
     pub const fn digest_mismatches(&self) -> u64 {
         self.digest_mismatches

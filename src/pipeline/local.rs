@@ -184,7 +184,8 @@ impl Pipeline {
         touched
     }
 
-    /// Whether this request requires upgrading its local session to a global one (Apache's `checkUpgradeSession`).
+    /// Checks whether the request's session must first be upgraded from local to global (Apache's
+    /// `checkUpgradeSession`).
     pub fn upgrade_for(&self, session: SessionId, op: OpCode, body: &[u8]) -> Upgrade {
         if !matches!(op, OpCode::CREATE | OpCode::CREATE2 | OpCode::MULTI) || !self.is_local(session) {
             return Upgrade::NotNeeded;
@@ -369,8 +370,8 @@ impl Pipeline {
         }
     }
 
-    /// Stops waiting for a session's `createSession` transaction, because that transaction has arrived. Removes the
-    /// session from `awaited`. Returns the connection through which the session's client is connected to this server.
+    /// Removes a session from `awaited` when its `createSession` transaction arrives. Returns the client's connection
+    /// to this server, if any.
     pub(super) fn take_awaited_owner(&mut self, session: SessionId) -> Option<Owner> {
         // The session is normally in `awaited`, but look in `local` too. If the leader changes while a local session is
         // being upgraded, the session moves back to `local`. Its `createSession` may still be committed afterwards.

@@ -2,10 +2,10 @@
 //! corresponds to Apache's `PrepRequestProcessor` and the write half of `FinalRequestProcessor`, without the queues
 //! between them.
 //!
-//! The module does no I/O: the caller passes the time, and records and replies go into buffers. [`Pipeline`] owns the
-//! tree and the sessions. It validates a request against the head (the newest state) of the tree, applies the
-//! transaction immediately, and returns the record to log. The caller must hold back the reply until the record is
-//! durable.
+//! The module does no I/O. The caller supplies the time, and the module writes records and replies into buffers.
+//! [`Pipeline`] owns the tree and the sessions. It validates a request against the head (the newest state) of the tree,
+//! applies the transaction immediately, and returns the record to log. The caller must hold back the reply until the
+//! record is durable.
 //!
 //! Invariants:
 //! - A request consumes at most one zxid, and a record is logged if and only if it consumes one. Zxids are therefore
@@ -99,8 +99,8 @@ pub struct Options {
     pub close_session_txn: bool,
     /// How many ephemerals one transaction deletes when a session ends. A session with more takes several transactions.
     pub ending_step: usize,
-    /// Maximum ACL length in bytes (`jute.maxbuffer`). The ACL in a request is never longer, but it can grow past this
-    /// limit when its `auth` entries are replaced with the client's identities.
+    /// Maximum ACL length in bytes (`jute.maxbuffer`). An ACL always fits this limit when it arrives in a request. It
+    /// can exceed the limit once its `auth` entries are replaced with the client's identities.
     pub acl_bytes_max: usize,
     /// The maximum length of a transaction, in bytes. The limit ensures that the log and Apache's followers can accept
     /// every transaction.
@@ -178,7 +178,7 @@ pub struct Sink<'a> {
 /// The outcome of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Done {
-    /// The zxid of the request's transaction. If the request created no transaction, this is the last zxid before it.
+    /// The zxid of the request's transaction, or the last assigned zxid if the request created no transaction.
     pub zxid: Zxid,
     /// The error code for the reply header. It is set even if there is no reply. For a failed multi it is OK, because a
     /// multi reports its errors in the body.
@@ -224,8 +224,7 @@ pub enum Reopened {
 /// logging. Further violations are dropped.
 pub const EXCEEDED_MAX: usize = 64;
 
-/// An upper bound on the combined size of a log record's header and digest, in bytes. The record contains both in
-/// addition to the transaction.
+/// An upper bound on the bytes that a log record adds to its transaction: the header and the digest.
 pub const TXN_OVERHEAD_BYTES: usize = 4096;
 
 /// The maximum total length, in bytes, of the ephemeral paths that a `closeSession` record lists. The limit keeps the
@@ -768,9 +767,8 @@ fn prepare_single<'a>(prep: &mut Prep<'_>, op: OpCode, body: &'a [u8]) -> Result
 /// Returns a copy of the request in which a null path (the first field) is replaced with an empty path. Returns `None`
 /// if the path is not null.
 ///
-/// Apache's decoder accepts a null path, and leaves it to the later validation of the request. With an empty path in
-/// its place, the request passes this server's decoder too. The validation can still tell that the path was null,
-/// through `Prep::is_path_null`.
+/// Apache rejects a null path during validation, not during decoding. To match that, the empty path gets the request
+/// past this server's decoder, and `Prep::is_path_null` tells the validation that the path was null.
 fn name_null_path(body: &[u8]) -> Option<Vec<u8>> {
     const NULL: [u8; 4] = (-1_i32).to_be_bytes();
     body.strip_prefix(&NULL).map(|rest| [&[0; 4], rest].concat())

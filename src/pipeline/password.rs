@@ -30,9 +30,9 @@ pub(super) struct KeyOptions {
     /// Whether this server, as leader, must withdraw the key from which session passwords are derived. To withdraw the
     /// key means to take it out of use for the whole ensemble.
     ///
-    /// The flag is set if this server followed a leader without key support before it became leader itself. As a
-    /// follower, it gave clients Apache-style passwords. Those passwords do not match the key, so the key must be
-    /// withdrawn. No transaction records that they were given out, so this flag has to remember it.
+    /// The flag is set if this server previously followed a leader without key support. During that time, this server
+    /// gave clients Apache-style passwords, which do not match the key. The log does not show that this happened, so
+    /// the flag has to remember it.
     has_to_withdraw: bool,
 }
 
@@ -43,9 +43,9 @@ impl Pipeline {
         self.keys.secret = Some(secret);
     }
 
-    /// On a learner: records whether the leader supports the session password key. A leader without that support may be
-    /// an Apache server. Under such a leader, the learner does not use the key and computes passwords as Apache does.
-    /// Its clients can then reconnect to Apache servers.
+    /// On a learner: records whether the leader supports the session password key. If it does not, the leader may be an
+    /// Apache server. The learner then computes passwords as Apache does, without the key, so that clients can
+    /// reconnect to Apache servers.
     pub fn set_leaders_key_use(&mut self, key: KeyUse) {
         self.keys.is_suspended = key == KeyUse::Unable;
     }
@@ -53,9 +53,9 @@ impl Pipeline {
     /// Called when this server becomes leader. The previous leader may not have supported the session password key. In
     /// that case, this server suspended its use of the key, and gave its clients Apache-style passwords instead.
     ///
-    /// This function ends that suspension. Clients may still hold the Apache-style passwords, which the key would
-    /// reject. So the function also notes that this leader must take the key out of use for the whole ensemble (see
-    /// `has_to_withdraw`).
+    /// This function ends the suspension. However, clients may still hold Apache-style passwords, which do not match
+    /// the key. The function therefore sets `has_to_withdraw`, so that this leader takes the key out of use for the
+    /// whole ensemble.
     pub(super) const fn resume_key(&mut self) {
         self.keys.has_to_withdraw |= self.keys.is_suspended;
         self.keys.is_suspended = false;
@@ -77,9 +77,8 @@ impl Pipeline {
         }
     }
 
-    /// Returns the replicated key from which this server derives session passwords. This server must not use the key if
-    /// it has keys disabled, or if it follows a leader without key support. In those cases, the returned copy is marked
-    /// as withdrawn (not in use), so that clients get Apache-style passwords.
+    /// Returns a copy of the replicated key for session passwords. The copy is marked as withdrawn (not in use) if keys
+    /// are disabled on this server, or if its leader does not support them. Clients then get Apache-style passwords.
     fn session_key(&self) -> Option<SessionKey> {
         let is_used = self.keys.secret.is_some() && !self.keys.is_suspended;
         self.tree.view().session_key().map(|key| if is_used { key } else { key.withdrawn() })
@@ -121,15 +120,15 @@ impl Pipeline {
         }
     }
 
-    /// Builds a new key for session passwords. Call this only while no key is in use. If there was an earlier key, the
-    /// new key keeps its secret and gets only a new generation number. The secret must stay the same, because clients
-    /// may still hold passwords derived from it.
+    /// Builds a new key for session passwords. Call this only while no key is in use. If there was an earlier key, only
+    /// the generation number changes. The secret must stay the same, because clients may still hold passwords derived
+    /// from it.
     fn next_key(&self) -> Option<SessionKey> {
         let before = self.tree.view().session_key();
         let secret = before.map(|key| key.secret).or(self.keys.secret)?;
-        // Give the new key a generation number that appears in no existing session id. Otherwise the client of an
-        // existing session could be locked out. If a session's id contains the key's generation number, the server
-        // accepts only the password derived from the key. But the client may hold an Apache-style password.
+        // Give the new key a generation number that appears in no existing session id. If a session's id contains the
+        // key's generation number, the server accepts only the password derived from the key. That would lock out an
+        // existing client that holds an Apache-style password.
         let sessions = self.sessions.iter().chain(self.local.iter()).map(|(session, _)| session);
         let taken = sessions.filter_map(generation_of).fold(0_u64, |taken, generation| taken | 1 << generation);
         let first = before.map_or(0, |key| key.generation + 1);
@@ -184,9 +183,9 @@ impl Pipeline {
     }
 
     /// Returns the connections whose session passwords were derived from the session key. When the leader stops using
-    /// that key, their clients must reconnect to get a new password. The new password is in Apache's format, which
-    /// every server accepts. Local sessions are left out: they never move to another server, so they need no new
-    /// password.
+    /// that key, these clients must reconnect to get an Apache-style password, which every server accepts.
+    ///
+    /// Local sessions are left out: they never move to another server, so they need no new password.
     pub fn owners_by_key(&self) -> Vec<Owner> {
         let Some(key) = self.tree.view().session_key() else { return Vec::new() };
         let sessions = self.sessions.iter().map(|(session, _)| session);

@@ -93,9 +93,9 @@ pub(super) struct Prep<'p> {
     options: &'p Options,
     identities: &'p [Id<'static>],
     session: SessionId,
-    /// The results of the session checks, which run once per request. A failed check is not reported at once, because
-    /// Apache may report a different error first. Validation reports the failure at the step where Apache checks the
-    /// session, so clients see the same error codes.
+    /// The results of the session checks, which run once per request. A failed session check is not reported until
+    /// validation reaches the step where Apache checks the session. A request with several errors therefore gets the
+    /// same error code as in Apache.
     session_state: SessionState,
     verdicts: Verdicts,
     /// How many more bytes of ACLs this request may use.
@@ -167,8 +167,8 @@ impl<'p> Prep<'p> {
                 return Err(ErrorCode::BAD_ARGUMENTS);
             }
         } else if request.ttl_ms >= 0 || op == OpCode::CREATE_TTL {
-            // Reject a createTTL with a non-TTL mode even if its TTL is negative. In Apache, that request passes
-            // validation and then crashes the server.
+            // The mode has no TTL, so reject any createTTL request, even one with a negative TTL. In Apache, a negative
+            // TTL with such a mode passes validation and then crashes the server.
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
         if mode.is_ephemeral() {

@@ -121,8 +121,8 @@ fn number(text: &str) -> Result<i64, ChangeRefused> {
     text.parse().map_err(|_| ChangeRefused::Number(format!("\"{text}\" is not a number")))
 }
 
-/// Whether two members use the same host and port, for any purpose. As in Apache, wildcard and loopback addresses are
-/// ignored: tests run several servers on one machine.
+/// Whether two members share a host and port, among all their quorum, election and client addresses. As in Apache,
+/// wildcard and loopback addresses are ignored, because tests run several servers on one machine.
 fn shares_address(one: &Member, other: &Member) -> bool {
     let mine: Vec<_> = own_addresses(one).collect();
     own_addresses(other).any(|address| mine.contains(&address))

@@ -236,8 +236,8 @@ impl Member {
         })
     }
 
-    /// Whether a server has moved between two configurations. `self` and `other` are its two definitions. It has moved
-    /// if they have no quorum address in common.
+    /// Whether a server has moved between two configurations. `self` and `other` are the server's definitions in those
+    /// configurations. The server has moved if the two definitions have no quorum address in common.
     ///
     /// Returns `None` if either definition uses a wildcard host such as `0.0.0.0`, which does not show where the server
     /// runs. A server in a container often has such a host in its own `server.N` line.

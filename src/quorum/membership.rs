@@ -100,8 +100,8 @@ impl Membership {
         Zxid(version).counter() != 0
     }
 
-    /// Whether the ensemble has different addresses in `self` and in `other`. This happens when data is copied or
-    /// restored to other machines.
+    /// Whether the ensemble's addresses differ between `self` and `other`. They differ when data is copied or restored
+    /// to other machines.
     ///
     /// Normally this function compares only the addresses of server `my_id`. That is impossible if its `server.N` line
     /// has a wildcard host, such as `0.0.0.0`. The function then compares the other servers instead, and returns true

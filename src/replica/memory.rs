@@ -7,9 +7,9 @@
 //! The caller measures memory on each tick. Clients can write a lot between ticks, so the caller also measures after
 //! every [`LOOK_AFTER_BYTES`] bytes written to the log.
 //!
-//! Deleting znodes usually does not lower the measured memory use, because the process keeps that memory and reuses it
-//! for new znodes. The server therefore counts this memory as free. It estimates the amount from how much the tree has
-//! shrunk since it was largest.
+//! When znodes are deleted, the process usually keeps their memory and reuses it for new znodes. The measured memory
+//! use then does not fall, but the server counts the kept memory as free. It estimates the amount from how much the
+//! tree has shrunk since it was largest.
 //!
 //! A learner cannot reject committed writes. Instead, it leaves the ensemble for a while when its free memory is almost
 //! used up ([`LEAVE_PART`]). The other members continue without it.

@@ -248,8 +248,7 @@ pub struct ReplicaReport {
     /// The number of sessions that have ended since the server started. A session that had no owner (no connection)
     /// when it ended is not counted.
     pub ended_count: u64,
-    /// The number of reconfigurations that this server has committed as leader. The count restarts with each of its
-    /// terms.
+    /// The number of reconfigurations that this server has committed in its latest term as leader.
     pub reconfigurations: u64,
     /// Samples of the tree digest, oldest first. Each has the zxid at which it was taken.
     pub digests: Vec<(Zxid, u64)>,

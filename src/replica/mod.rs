@@ -30,8 +30,10 @@
 //! | `core` | What every server has: pipeline, open batch, commit queue, log space and snapshots. |
 //!
 //! Each module uses only those listed below it, except that `standalone` and `member` are independent of each other.
+//!
 //! A struct that owns state keeps it in private fields, which only the defining file accesses. Only messages, options,
-//! plain records and `Context`, a bundle of borrows, have visible fields. `tests/structure.rs` lists the internal ones.
+//! plain records and `Context` (a bundle of borrows) have visible fields. `tests/structure.rs` checks that `Context` is
+//! the only internal struct with such fields.
 
 pub mod batch;
 mod connection_id;

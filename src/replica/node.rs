@@ -239,8 +239,8 @@ impl Replica {
         self.member().into_iter().flat_map(Member::learners)
     }
 
-    /// Tells whether the learner on `link` is a voter, an observer or a server outside the configuration. This rank
-    /// shows how much the leader depends on that learner.
+    /// Returns the rank of the learner on `link`: voter, observer or stranger (a server outside the configuration). The
+    /// rank shows how much the leader depends on that learner.
     pub fn learner_rank(&self, link: LinkId) -> LearnerRank {
         self.member().map_or(LearnerRank::Stranger, |member| member.learner_rank(link))
     }

@@ -4,7 +4,8 @@
 //! of this process, and waits until each has responded. So an executor disturbs all others whenever it becomes idle.
 //!
 //! On a virtual machine, the call can take milliseconds, because the host must first schedule the other virtual
-//! processors. A single write request pays this cost three times, because it involves three sleeps.
+//! processors. A single write request pays this cost three times, because executors go to sleep three times while they
+//! handle it.
 //!
 //! This crate does not need the barrier. glommio needs it only for cross-thread wake-ups through its own wakers,
 //! channels and blocking calls. Here, other threads instead wake the executor through `bell.rs`, which has its own

@@ -78,7 +78,7 @@ pub struct Options {
     pub is_pooled: bool,
 }
 
-/// A callback that runs when a thread panics, to notify the threads that depend on it.
+/// A callback that runs when a thread panics. It notifies the threads that depend on the panicking thread.
 #[derive(Clone)]
 pub struct Alarm(Arc<dyn Fn() + Send + Sync>);
 
@@ -112,9 +112,8 @@ impl Drop for AlarmGuard {
     }
 }
 
-/// A guard that reacts when the executor's thread panics. First it raises the alarm, a callback that notifies the
-/// threads that depend on this executor. Then it shuts down the executor's sockets, so that the remote ends do not keep
-/// waiting.
+/// If the executor's thread panics, this guard first calls the alarm callback, which notifies the threads that depend
+/// on this executor. The guard then shuts down the executor's sockets, so that the remote ends do not keep waiting.
 #[derive(Default)]
 struct PanicGuard {
     alarm: Cell<Option<AlarmGuard>>,
@@ -187,7 +186,7 @@ pub struct Panicked {
     pub name: String,
 }
 
-/// A running executor. Dropping the handle detaches it.
+/// A handle to a running executor. Dropping the handle detaches the executor.
 #[derive(Debug)]
 pub struct JoinHandle {
     worker: Worker,
@@ -216,8 +215,8 @@ impl JoinHandle {
 /// Runs the future that `make` returns on a dedicated executor. The executor's thread is named `name`, and is pinned to
 /// `core` if one is given.
 ///
-/// This function blocks until the executor has created its io_urings and has slept once. A new executor's first sleep
-/// stalls it for tens of milliseconds. Waiting here ensures that the stall is over before the future starts.
+/// A new executor stalls for tens of milliseconds when it first sleeps. So this function blocks until the executor has
+/// created its io_urings and has slept once. The future starts after that stall.
 ///
 /// When the future is done, all tasks of the executor are canceled and dropped. The thread then ends, unless the
 /// executor is kept for reuse (`Options::is_pooled`).
@@ -465,7 +464,7 @@ impl Shift {
     /// slower.
     const MAX: Duration = Duration::from_millis(8);
 
-    /// Adds `duration` to the run time and yields if that reaches the limit. Returns whether it yielded.
+    /// Adds `duration` to the task's run time, and yields if the total reaches `MAX`. Returns whether the task yielded.
     pub async fn worked(&mut self, duration: Duration) -> bool {
         let looks = Local::current().looks.get();
         if std::mem::replace(&mut self.looks, looks) != looks {
@@ -520,9 +519,9 @@ const YIELD_SLOT: u32 = 1;
 const SLOTS_RESERVED: u64 = 1 << ROOM_SLOT | 1 << YIELD_SLOT;
 
 thread_local! {
-    /// The state of the executor that runs on this thread. `ManuallyDrop` deliberately leaks the state if the thread
-    /// panics. After a panic, glommio's reactor is destroyed before the thread locals. The state holds glommio handles,
-    /// and dropping them without a reactor would abort the process.
+    /// The state of the executor that runs on this thread. After a panic, glommio's reactor is destroyed before the
+    /// thread locals. Dropping the state's glommio handles at that point would abort the process, so `ManuallyDrop`
+    /// leaks the state instead.
     static LOCAL: RefCell<Option<ManuallyDrop<Rc<Local>>>> = const { RefCell::new(None) };
 }
 
@@ -534,9 +533,8 @@ pub(crate) struct Local {
     yielding: RefCell<Vec<Waker>>,
     /// Counts how often [`YIELD_SLOT`] has been signaled. A task that has yielded resumes when this count changes.
     turn: Cell<u64>,
-    /// A task watches this counter to find out whether glommio has polled its io_urings. The counter grows each time a
-    /// pending read of the wake-up socket (`bell`) completes. That proves a poll, because glommio completes a pending
-    /// read only when it polls.
+    /// Tells a task whether glommio has polled its io_urings. The counter grows each time a pending read of the wake-up
+    /// socket (`bell`) completes, which happens only when glommio polls.
     looks: Cell<u64>,
     tasks: RefCell<BTreeMap<u64, glommio::Task<()>>>,
     next_task: Cell<u64>,

@@ -1,5 +1,5 @@
-//! An inbox is a bounded queue into one thread, which is woken when messages arrive. All messages between cores use
-//! inboxes.
+//! An inbox is a bounded queue that delivers messages to one thread and wakes that thread. All messages between cores
+//! use inboxes.
 //!
 //! An inbox has many senders (tasks or plain threads) and one receiver, which takes messages in batches. A sender
 //! triggers a wake-up only if the receiver is about to wait. So a batch costs one wake-up, or none if the receiver is
@@ -446,8 +446,8 @@ impl<T> Drop for Receiver<T> {
     }
 }
 
-/// The slot that a `Doorbell` signals to wake the receiving thread. A slot is a bit that tells a thread which source
-/// woke it. A thread with a doorbell uses no other slot, so the slot number can be a constant.
+/// The slot that every `Doorbell` signals. A slot is a bit that tells a thread which source woke it. One fixed slot is
+/// enough, because a thread with a doorbell uses no other slot.
 const DOORBELL_SLOT: u32 = 0;
 
 /// A handle that wakes a thread sleeping in its io_uring ([`Receiver::attach_doorbell`]). It can be cloned and used

@@ -145,8 +145,8 @@ fn set_turn(nanos: u64) {
 /// Pins this thread to `core`. Errors are ignored: the caller has just checked the core, and running on another one is
 /// only slower.
 fn pin(core: usize) {
-    // SAFETY: an all-zero cpu_set_t is valid. The caller found `core` among the cores that the process may use, so it
-    // fits into a cpu_set_t. `sched_setaffinity` only reads `set`.
+    // SAFETY: an all-zero cpu_set_t is valid. `core` fits into a cpu_set_t, because the caller found it among the cores
+    // that the process may use. `sched_setaffinity` only reads `set`.
     unsafe {
         let mut set: libc::cpu_set_t = std::mem::zeroed();
         libc::CPU_SET(core, &mut set);
@@ -181,7 +181,8 @@ mod tests {
             take_short_turns(TURN_MIN);
             let (policy_after, nice_after, slice) = of_this_thread();
             assert_eq!((policy_after, nice_after), (policy, nice));
-            // A value of 0 means that the kernel reports no time slice. Otherwise the slice must be the requested one.
+            // `before` is 0 if the kernel does not report time slices. Otherwise the new slice must be the requested
+            // one.
             assert!(before == 0 || slice == TURN_MIN.as_nanos() as u64, "{before} became {slice}");
         })
         .join()

@@ -1,8 +1,8 @@
 //! How much memory this process may use, and how much of it is left.
 //!
-//! The lowest limit applies. The limits come from the machine, from each control group that contains the process
-//! (version 1 and 2), and from the process itself (`ulimit -v` and `ulimit -d`). A server that exceeds one of them is
-//! killed by the kernel, or exits because an allocation fails.
+//! Limits come from the machine, from each control group (version 1 or 2) that contains the process, and from the
+//! process itself (`ulimit -v` and `ulimit -d`). The lowest limit applies. A server that exceeds it is killed by the
+//! kernel, or exits because an allocation fails.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -75,7 +75,8 @@ pub fn folder_bytes(folder: &Path) -> u64 {
 
 /// The number of files that this process has open.
 pub fn open_files() -> Option<u64> {
-    // Since Linux 6.2, this folder's size is its number of entries. Try that first: listing it can take milliseconds.
+    // Listing `/proc/self/fd` can take milliseconds, so try its size first. Since Linux 6.2, the size is the number of
+    // entries.
     let counted = fs::metadata("/proc/self/fd").ok().map(|folder| folder.len()).filter(|files| *files > 0);
     counted.or_else(|| Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64))
 }

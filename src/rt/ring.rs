@@ -55,8 +55,8 @@
 //! then determines which folder it belongs in ([`is_beside_snapshots`]). At startup, each folder is locked and tested,
 //! and gets its own method for durable writes.
 //!
-//! Startup fails if a file is in the wrong folder. The server would not look for the file there, and would lose its
-//! data.
+//! Startup fails if a file is in the wrong folder, because the server would otherwise overlook the file and lose the
+//! data in it.
 //!
 //! **In-flight buffers.** The kernel holds pointers into the blocks of pending writes. Each block stays in `under_way`
 //! until its write completes. When the ring is dropped, it waits for all pending writes.
@@ -112,9 +112,9 @@ pub struct Ring {
     files: BTreeMap<FileId, OpenFile>,
     next_file: u32,
     under_way: [Option<UnderWay>; UNDER_WAY_MAX],
-    /// The completed writes that still need a sync. `collect` has already added a `Completion` for each write to its
-    /// `done` list. Each element here holds the write's file and the index of that `Completion` in `done`. After the
-    /// sync, the `Completion` is updated with the sync's duration and any error.
+    /// The completed writes that still need a sync. Each element holds the write's file and the index of its
+    /// `Completion` in the `done` list of `collect`. The sync's duration and any error are added to that `Completion`
+    /// later.
     unsynced: Vec<(FileId, usize)>,
     /// Operations that completed synchronously and have not been collected.
     finished: Vec<Completion>,
@@ -209,8 +209,8 @@ impl Ring {
             this.probe(folder)?;
             let folder = &mut this.folders[folder];
             if !folder.direct && options.durability.is_none() {
-                // Use a plain write followed by fdatasync. A single write with RWF_DSYNC would be no faster here.
-                // Without O_DIRECT, such a write leaves the sync to a kernel worker thread.
+                // Use a plain write followed by fdatasync. Without O_DIRECT, a write with RWF_DSYNC would be no faster,
+                // because it leaves the sync to a kernel worker thread.
                 folder.durability = Durability::WriteThenSync;
             }
         }
@@ -280,7 +280,7 @@ impl Ring {
                     of.direct = of.direct && of.open_options().open(of.join(LOCK_FILE)).is_ok();
                     return Ok(());
                 }
-                // Retry without O_DIRECT after any error, even one that does not say that O_DIRECT is unsupported.
+                // Retry without O_DIRECT, even if the error seems unrelated to it.
                 Err(_) if of.direct => of.direct = false,
                 Err(error) => {
                     let source = io::Error::other(error.to_string());
@@ -411,8 +411,8 @@ impl Ring {
         }
     }
 
-    /// Makes the writes in `unsynced` durable, with one sync per file. If a sync fails, all of these writes to that
-    /// file are marked as failed in `done`.
+    /// Makes the writes in `unsynced` durable, with one sync per file. If a file's sync fails, marks that file's writes
+    /// as failed in `done`.
     fn sync_written(&mut self, done: &mut [Completion]) {
         self.unsynced.sort_unstable();
         for writes in self.unsynced.chunk_by(|one, other| one.0 == other.0) {
@@ -712,8 +712,8 @@ impl Disk for Ring {
         };
         self.under_way[slot] = Some(UnderWay { token, what: What::File(file, kind), since: Instant::now() });
         // SAFETY: the block and the file stay valid until the operation completes. The block's bytes are on the heap,
-        // so moving the block into `under_way` does not move them. Nothing touches them there until the completion, and
-        // `close` refuses to close the file until then. Dropping the ring also waits for the completion.
+        // so they stay in place when the block moves into `under_way`. Until the completion, no other code touches
+        // these bytes, and `close` refuses to close the file. Dropping the ring also waits for the completion.
         unsafe { self.push(&entry.user_data(slot as u64)) };
         self.enter(0).map_err(|error| disk_error("submit", &self.file(file).name, 0, &error))
     }
@@ -762,8 +762,8 @@ impl Disk for Ring {
         // The next `wait` reports any error.
         unsafe { libc::ppoll(awaited.as_mut_ptr(), awaited.len() as libc::nfds_t, &raw const until, std::ptr::null()) };
         if awaited[0].revents != 0 {
-            // Reset the bell's eventfd, or the next pause would end at once. This does not lose the wake-up. The bell
-            // also records it in its state bits, where a later call to `wait` finds it.
+            // Reset the bell's eventfd, or the next pause would end at once. The wake-up is not lost: a later call to
+            // `wait` finds it in the bell's state bits.
             self.bell.silence();
         }
         self.bell.disarm();

@@ -8,8 +8,7 @@ use std::path::Path;
 use std::thread;
 use std::time::Instant;
 
-/// The minimum free space to leave on the file system, in bytes. A write fails if the free space is less than this
-/// minimum plus twice the size of the scratch file.
+/// A write fails if the file system's free space is less than this many bytes plus twice the size of the scratch file.
 const FREE_BYTES_MIN: u64 = 2 << 30;
 
 /// Bytes written between two checks of the free space.

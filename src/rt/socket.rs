@@ -6,9 +6,9 @@
 //! A write tries the system call first, and polls only if the kernel's buffer is full. Reads and writes are
 //! independent: a task that waits for requests does not block a task that writes responses.
 //!
-//! A read costs only one system call, recv(2), which glommio's stream type makes. If the received data does not fill
-//! the buffer, glommio immediately queues a poll in the ring to wait for more. That poll needs no system call of its
-//! own, because the executor submits all queued entries together anyway.
+//! A read costs only one system call: glommio's stream calls recv(2). If the received data does not fill the buffer,
+//! glommio immediately queues a poll in the ring to wait for more. That poll needs no system call of its own, because
+//! the executor submits all queued entries together anyway.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -81,8 +81,8 @@ impl Stream {
     }
 
     /// Makes the kernel close the connection if the peer acknowledges nothing for `limit`. On an idle connection, the
-    /// kernel sends a keepalive probe every quarter of `limit`, but at most once per second. This does not detect a
-    /// peer process that is merely stopped, because the peer's kernel still sends acknowledgments.
+    /// kernel sends a keepalive probe every quarter of `limit`, but at most once per second. The connection stays open
+    /// if the peer process is merely suspended, because the peer's kernel still sends acknowledgments.
     pub fn watch_peer(&self, limit: Duration) {
         let probe = (limit / 4).max(Duration::from_secs(1));
         let fd = self.fd();

@@ -36,8 +36,8 @@ const FILES_TOLD_PAUSE: Duration = Duration::from_secs(60);
 /// Delay before retrying a port that could not be opened.
 const BIND_PAUSE: Duration = Duration::from_secs(1);
 
-/// How long the acceptor waits for an address change when it does not need to retry opening a port. The value is
-/// arbitrary: after the timeout, the acceptor simply waits again.
+/// How long the acceptor waits for an address change when there is no port to retry. The value is arbitrary: after the
+/// timeout, the acceptor simply waits again.
 const LONG: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// This server's client addresses, from its `server.N` line in the ensemble's configuration. If a field is `None`, the
@@ -89,9 +89,9 @@ impl Doorman {
         spawn_local(async move { or(run((listener, door), limits, shared, shards), close.wait()).await });
     }
 
-    /// Moves the client ports whenever a new address arrives on the channel `places`. If a port cannot be opened at its
-    /// new address, this function keeps retrying. A newer address for that port replaces the one that failed. The
-    /// function returns when the channel is closed.
+    /// Moves a client port whenever a new address for it arrives on the channel `places`. If the port cannot be opened
+    /// at that address, retries until it succeeds or a newer address arrives for that port. Returns when the channel is
+    /// closed.
     pub(super) async fn stay(mut self, mut places: Receiver<ClientPlaces>) {
         let (mut client, mut secure_client) = (None, None);
         let mut told = Vec::new();

@@ -50,8 +50,7 @@ impl DiskWatch {
 #[derive(Debug)]
 pub struct HangWatch {
     threshold: Duration,
-    /// Decides when to repeat the warning about a hanging operation. The first value is the start time of the operation
-    /// that caused the last warning. The second is how long that operation must have been running before the warning is
+    /// The start time of the operation that caused the last warning, and the total running time at which the warning is
     /// repeated.
     told: Option<(u64, Duration)>,
     /// Operations that began before this instant belong to a stall that was already counted.
@@ -85,8 +84,8 @@ impl HangWatch {
         self.note_slow(Instant(since)..now)
     }
 
-    /// Records that an operation was slow during `span`, and returns true if the caller should count it. It counts only
-    /// if it started after all earlier slow operations had ended. This way, one disk stall is counted only once.
+    /// Records that an operation was slow during `span`. Returns true if the operation started after all earlier slow
+    /// operations had ended. The caller counts only such operations, so that one disk stall is counted only once.
     pub fn note_slow(&mut self, span: Range<Instant>) -> bool {
         let is_new = span.start >= self.counted_until;
         self.counted_until = self.counted_until.max(span.end);
@@ -100,9 +99,9 @@ pub struct SlowOperations {
     threshold: Duration,
     quiet_until: Instant,
     unsaid: u64,
-    /// The start and end of a slow step of the log core that has not been reported yet. Normally `settled` logs a
-    /// warning about it. But the step may have been slow because of a disk stall that also delayed a log write. So
-    /// `written` clears this field when a slow write completes, and the stall is reported only once.
+    /// The time span of a slow step of the log core. It is kept here until `settled` reports it. If a slow log write
+    /// completes first, `written` clears this field. One disk stall may have caused both delays, and that stall should
+    /// be reported only once.
     step: Option<Range<Instant>>,
 }
 

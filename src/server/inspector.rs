@@ -63,9 +63,8 @@ impl Inspector {
         }
     }
 
-    /// Collects the data for `command`. The commands `srst` and `crst` also reset the statistics. This works even if
-    /// `command` is not in the whitelist of four-letter commands. It also works in every server role, even during an
-    /// election.
+    /// Collects the data for `command`, even if it is not in the whitelist of four-letter commands. Works in every
+    /// server role, and also during an election. The commands `srst` and `crst` also reset the statistics.
     ///
     /// Each call costs the shards some work, so the caller must limit how often it calls this function.
     ///

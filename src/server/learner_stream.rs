@@ -62,8 +62,8 @@ impl LearnerStreams {
         self.stream(rank, "zoo-log-reader", move |pieces| send_log(folder, after, through, pieces))
     }
 
-    /// Streams a snapshot to a learner. The stream keeps one version of the tree alive until it has serialized all of
-    /// it. So data that clients overwrite during that time stays in memory.
+    /// Streams a snapshot to a learner. One version of the tree stays alive until it is fully serialized, so data that
+    /// clients overwrite in the meantime stays in memory.
     pub(super) fn state(&self, rank: LearnerRank, state: SnapWriter) -> Start {
         let folder = self.log_folder.clone();
         self.stream(rank, "zoo-state", move |pieces| send_state(&folder, state, pieces))

@@ -51,8 +51,8 @@ pub(super) fn run(
     let mut commands = Vec::with_capacity(INBOX_TAKE_MAX);
     let mut completions = Vec::new();
     loop {
-        // Once this call has emptied the inbox, any new command wakes the thread. The call fails only if the replica is
-        // gone.
+        // If this call empties the inbox, the thread can safely sleep in `disk.wait` below, because any new command
+        // wakes it. The call fails only if the replica is gone.
         let Ok(taken) = inbox.try_recv_many(&mut commands, INBOX_TAKE_MAX) else { return Ended::Closed };
         for command in commands.drain(..) {
             match command {
@@ -87,8 +87,8 @@ pub(super) fn run(
         for completion in completions.drain(..) {
             core.complete(completion);
         }
-        // Unlike above, `forward` cannot return `Truncated` here. Only `core.step` reports a truncation, and
-        // `core.complete` never does.
+        // `forward` cannot return `Truncated` here, because only `core.step` reports a truncation, and it has not run
+        // since the previous `forward`.
         if let ControlFlow::Break(Interruption::Ended(ended)) = reporter.forward(&mut core) {
             return ended;
         }

@@ -69,8 +69,8 @@ const LOG_INBOX_MAX: usize = 2 * (SEGMENT_LEN_MAX as usize / BLOCK_LEN) + 1024;
 /// running thread, it runs at once. The slices therefore act as priorities.
 ///
 /// The log thread has the highest priority, because all other work waits for the disk. A shard has the second highest,
-/// because a client is waiting for it. The replica has the lowest. By the time the other two wake up, the replica has
-/// already handed its work to them.
+/// because a client is waiting for it. The replica has the lowest, because it has already handed over its work when the
+/// other two wake up.
 const LOG_TURN: Duration = limits::TURN_MIN;
 const SHARD_TURN: Duration = Duration::from_micros(200);
 const REPLICA_TURN: Duration = Duration::from_micros(300);

@@ -173,8 +173,8 @@ pub struct PeerOptions {
     pub my_id: ServerId,
     /// All servers and their addresses.
     pub membership: Arc<Membership>,
-    /// This server's own member entry, with its addresses. It is separate from `membership`, which omits a server that
-    /// is about to join or was removed.
+    /// This server's own member entry, with its addresses. `membership` lacks this entry if this server is about to
+    /// join or was removed.
     pub own: Option<Member>,
     /// A newer configuration that was proposed before the last shutdown, as in [`replica::EnsembleOptions`]. This
     /// server must be able to connect to the members of that configuration, so that the reconfiguration can complete.
@@ -238,8 +238,8 @@ pub const WATCH_VISITS_MAX: usize = 128 << 10;
 /// `WAITING_MEMORY_PART` sets a lower limit.
 const QUEUED_BYTES_MAX: usize = 256 << 20;
 
-/// Requests that wait for the disk may use up to `1 / WAITING_MEMORY_PART` of the memory. Unsent responses may use the
-/// same amount.
+/// Requests that wait for the disk may use up to `1 / WAITING_MEMORY_PART` of the memory. Unsent responses have a
+/// separate allowance of the same fraction.
 const WAITING_MEMORY_PART: u64 = 8;
 
 fn memory_for_waiting() -> usize {
@@ -297,9 +297,8 @@ pub struct ShardOptions {
     pub sasl: Option<SaslOptions>,
     /// The TLS options for clients, or `None` if TLS is disabled.
     pub tls: Option<TlsOptions>,
-    /// How long a connection may take to establish a session. This value is also a grace period for connections that
-    /// have a session. The server closes such a connection after it has been silent for its session timeout plus this
-    /// period.
+    /// How long a connection may take to establish a session. Once a connection has a session, the server closes the
+    /// connection if it is silent for the session timeout plus this value.
     pub sessionless_timeout: Duration,
     /// Whether clients may connect while this server leads (`leaderServes`).
     pub leader_serves: bool,

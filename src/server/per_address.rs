@@ -18,8 +18,8 @@ pub(super) enum Door {
 /// Connection counts by client address. Updated when a connection opens or closes, never per request.
 #[derive(Debug, Default)]
 pub(super) struct PerAddress {
-    /// The connection count for each address and client port. The plaintext and TLS ports are counted separately, as in
-    /// Apache ZooKeeper.
+    /// The connection count for each client address. The `bool` in the key is true for connections to
+    /// `secureClientPort`, which are counted separately, as in Apache ZooKeeper.
     counts: Mutex<BTreeMap<(IpAddr, bool), u32>>,
 }
 

@@ -27,8 +27,8 @@ use crate::tree::{self, Version};
 /// The file name of an uploaded snapshot that has not been verified yet.
 const UPLOAD: &str = "restore.upload";
 
-/// The file name of a verified upload starts with this prefix. The rest of the name holds the history id and the log id
-/// for this restore ([`Plan`]). If a crash interrupts the restore, the next attempt therefore uses the same ids.
+/// The prefix of a verified upload's file name. The rest of the name stores the history id and the log id for this
+/// restore ([`Plan`]). A retry after a crash therefore uses the same ids.
 const STAGED: &str = "restore.staged.";
 
 /// The snapshot file may be no larger than the free memory divided by this number. The limit is needed because
@@ -55,7 +55,7 @@ pub enum RestoreError {
 /// The settings for staging a snapshot file, that is, for saving and verifying it before it is installed.
 #[derive(Clone, Debug)]
 pub struct Staging {
-    /// The folder with the snapshots and epochs. The uploaded file is staged in its parent folder, `dataDir`.
+    /// The folder with the snapshots and epochs. The uploaded file is staged one level up, in `dataDir`.
     snapshot_folder: PathBuf,
     tree: tree::Options,
 }

@@ -559,8 +559,8 @@ fn batched_lookups_do_not_change_the_responses_to_pipelined_requests() {
     server.stop();
 }
 
-/// The worst case for `getAllChildrenNumber`: a znode with this many children takes the longest to count. Up to this
-/// size, the server visits every child. For a larger subtree, it just reads a stored count.
+/// The number of children for which `getAllChildrenNumber` is slowest. Up to this number, the server visits every
+/// child. Above it, the server reads a stored count.
 const SLOWEST_TO_COUNT: usize = crate::tree::LARGE as usize - 1;
 
 /// One client pipelines many slow requests. The other clients of its shard are served between them.
@@ -665,7 +665,8 @@ fn reads_queued_after_a_write_respect_the_limit_on_unsent_responses() {
     let folder = tempfile::tempdir().expect("a folder");
     let (server, client, out) = with_large_root(folder.path(), DATA);
     let greedy: Vec<_> = (0..GREEDY).map(|_| connect(&server)).collect();
-    // The requests of all greedy clients must wait for this write.
+    // Send a large `setData` first. Each greedy client then sends a `sync` before its reads, so the reads stay queued
+    // until the `setData` completes.
     (&client).write_all(&out).expect("sent");
     let mut out = Vec::new();
     put_request(&mut out, 1, OpCode::SYNC, |out| out.put_ustring("/"));

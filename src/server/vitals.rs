@@ -19,9 +19,9 @@ use crate::time::Instant;
 const LATE_TICKS: u32 = 2;
 const LATE_MIN: Duration = Duration::from_secs(2);
 
-/// A thread counts as stuck only after this many ticks without progress. The value equals the default maximum session
-/// timeout. After such a long stall, the clients' sessions have timed out anyway. So if a failed health check then
-/// restarts the server, the clients lose nothing more.
+/// A thread counts as stuck only after this many ticks without progress. The default maximum session timeout is equally
+/// long, so by then the clients' sessions have timed out anyway. The clients therefore lose nothing more if a failed
+/// health check restarts the server.
 const STUCK_TICKS: u32 = 20;
 const STUCK_MIN: Duration = Duration::from_secs(5);
 
@@ -129,8 +129,7 @@ const fn role(standing: Standing) -> Option<Role> {
 }
 
 /// Lists the problems that a health check reports only as warnings. The server still counts as ready, because clients
-/// can still read. A server that is low on memory must also stay reachable, so that clients can delete znodes to free
-/// memory.
+/// can still read. If memory is low, clients also need to reach the server to delete znodes.
 fn warnings(condition: &Condition) -> Vec<String> {
     let has_diverged = condition.ensemble.as_ref().is_some_and(|ensemble| ensemble.digest_mismatches > 0);
     let all = [

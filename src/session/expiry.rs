@@ -46,9 +46,8 @@ impl ExpiryQueue {
         self.buckets.entry(bucket).or_default().push(id);
     }
 
-    /// Sets a session's deadline (`expires`) to `bucket`. If `bucket` is earlier than the session's current bucket
-    /// (`filed`), the session moves to `bucket` at once. Otherwise the session stays in its current bucket until that
-    /// bucket is due.
+    /// Sets a session's deadline (`expires`) to `bucket`. If the new deadline is earlier than the bucket that holds the
+    /// session (`filed`), the session moves at once. Otherwise it moves only when its old bucket is due.
     pub(super) fn reschedule(&mut self, id: SessionId, expires: &mut u64, filed: &mut u64, bucket: u64) {
         *expires = bucket;
         if bucket < *filed {

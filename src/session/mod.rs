@@ -38,9 +38,9 @@ use crate::time::{Instant, WallTime};
 pub struct Owner(pub u64);
 
 impl Owner {
-    /// The upper 32 bits of an owner that stands for a link to a learner. The top byte is 0xFF, and bits 32 to 55 are
-    /// zero. The owner of a local client's session may have the same top byte, but never matches this pattern. Its bits
-    /// 32 to 55 hold the connection's generation number, which is never zero.
+    /// Marks an owner as a link to a learner: the top byte is 0xFF, and bits 32 to 55 are zero. A local connection
+    /// never matches this pattern, even if its top byte is 0xFF. Its bits 32 to 55 hold its generation number, which is
+    /// never zero.
     const LEARNER: u64 = 0xFF << 56;
 
     /// A placeholder owner that makes a queued request fail with "session moved". When a session moves to another
@@ -89,9 +89,9 @@ struct Session {
     touched: bool,
     /// The session's deadline, rounded up to a bucket; see [`ExpiryQueue`].
     expires: u64,
-    /// The expiry bucket that currently holds the session. It is never later than `expires`, but it can be earlier.
-    /// That is because a session stays in its old bucket for a while after its deadline is extended. On a learner the
-    /// value is [`UNFILED`], which means that the session is in no bucket.
+    /// The expiry bucket that currently holds the session. When the deadline is extended, the session stays in its old
+    /// bucket for a while. So this value can be earlier than `expires`, but never later. On a learner the session is in
+    /// no bucket, and the value is [`UNFILED`].
     filed: u64,
 }
 
@@ -99,9 +99,9 @@ struct Session {
 /// one packet, even if the leader is an Apache server. Apache's packet size limit allows about 170,000 sessions.
 const TOUCHED_MAX: usize = 1 << 16;
 
-/// The value of `filed` for a session that is in no expiry bucket, such as any session on a learner. Such a session
-/// must stay out of the expiry queue when its deadline changes. The value 0 ensures this: a new deadline can only move
-/// a session to an earlier bucket, and no bucket comes before 0.
+/// The value of `filed` for a session that is in no expiry bucket, such as any session on a learner. A new deadline
+/// puts a session into a bucket only if that bucket is earlier than `filed`. No bucket is earlier than 0, so the
+/// session stays out of the expiry queue.
 const UNFILED: u64 = 0;
 
 /// One session in the output of `dump`.
@@ -215,9 +215,8 @@ impl Sessions {
 
     /// Switches to the mode `duty`, and resets all state of the previous mode, such as the expiry queue and the owners.
     ///
-    /// A session that was only marked as closing becomes live again. A partly closed session stays in the closing
-    /// state. A session is partly closed if its close takes several transactions and the first has already been
-    /// applied.
+    /// A session that was only marked as closing becomes live again. However, a close can take several transactions. If
+    /// the first has already been applied, the session stays in the closing state.
     fn rest(&mut self, duty: Duty) {
         self.duty = duty;
         self.queue.clear();
@@ -254,8 +253,8 @@ impl Sessions {
     }
 
     /// Starts to close a session in several transactions, and returns the session's owner. `zxid` is the first
-    /// transaction, and the caller must create the remaining ones. The session does not [expire](Self::expire) in the
-    /// meantime. But if a restart or a leader change interrupts the close, the session expires at once.
+    /// transaction, and the caller must create the remaining ones. From now on, the session [expires](Self::expire)
+    /// only if a restart or a leader change interrupts the close. It then expires at once.
     pub fn begin_end(&mut self, zxid: Zxid, id: SessionId) -> Option<Owner> {
         self.journal(zxid, id);
         let session = self.by_id.get_mut(&id)?;
@@ -292,8 +291,7 @@ impl Sessions {
     }
 
     /// Returns the sessions that existed right after transaction `zxid`, in no particular order. A snapshot of the tree
-    /// at `zxid` needs this list. The function uses the journal to undo later changes, so the journal must still hold
-    /// all of them.
+    /// at `zxid` needs this list. The function uses the journal to undo later changes.
     ///
     /// # Panics
     /// If the journal no longer holds all changes after `zxid`. It drops each change once its transaction is
@@ -311,9 +309,9 @@ impl Sessions {
         }
     }
 
-    /// On a learner: takes up to `TOUCHED_MAX` of the sessions that were touched since they were last taken. Returns
-    /// them in no particular order, each with its negotiated timeout. The learner reports these sessions in its ping
-    /// response (Apache's `LearnerSessionTracker.snapshot`).
+    /// On a learner: returns up to `TOUCHED_MAX` touched sessions and clears their `touched` flag. Each comes with its
+    /// negotiated timeout, in no particular order. The learner reports these sessions in its ping response (Apache's
+    /// `LearnerSessionTracker.snapshot`).
     pub fn take_touched(&mut self) -> Vec<(SessionId, i32)> {
         let by_id = &mut self.by_id;
         let still_there = |id: SessionId| {
@@ -518,8 +516,8 @@ impl Sessions {
             let Some(session) = self.by_id.get_mut(&id) else { continue };
             // Skip the entry if its session has moved to another bucket.
             //
-            // Also skip a session that is already being closed, unless it is partly closed (its timeout is
-            // `ENDING_MS`). A partly closed session is in a bucket only if a restart or leader change interrupted its
+            // Also skip a session that is already being closed. The exception is a partly closed session, which has the
+            // timeout `ENDING_MS`. Such a session is in a bucket only if a restart or leader change interrupted its
             // close. It must expire now, so that the close is completed.
             let ends_anyway = session.closing && session.timeout_ms != ENDING_MS;
             if ends_anyway || session.filed != bucket {

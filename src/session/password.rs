@@ -5,12 +5,12 @@
 //! of every ephemeral. So any client can compute the password of another client's session, and take over or close that
 //! session.
 //!
-//! To prevent this, the members of an ensemble share a random key ([`SessionKey`]). They use it only if every member
-//! supports such a key. A new session's password is then derived from the key and the session id.
+//! To prevent this, the members of an ensemble share a random key ([`SessionKey`]). They derive a new session's
+//! password from the key and the session id. The key is used only if every member supports session keys.
 //!
-//! Each key has a number, called its *generation*. A session id contains the generation of the key that was in use when
-//! the session was created. Sessions created without a key use Apache's password, so sessions from before an upgrade
-//! stay valid.
+//! Each key has a number, called its *generation*. If a key is in use when a session is created, the session id
+//! contains that key's generation. Sessions created without a key use Apache's password, so sessions from before an
+//! upgrade stay valid.
 //!
 //! If a server without key support joins, the leader *withdraws* the key: new sessions get Apache's password again. A
 //! session that was created with the key then has two valid passwords, the key-derived one and Apache's. Its client
@@ -101,8 +101,8 @@ fn keyed_password(key: &SessionKey, session: SessionId) -> Password {
     *hash.first_chunk().expect("SHA-256 has more bytes than a password")
 }
 
-/// The bit pattern that shows that a session id contains the generation number of a session key. In such an id, the two
-/// bits below the server id are `01`.
+/// Marks a session id that contains the generation number of a session key. In such an id, the two bits below the
+/// server id are `01`.
 ///
 /// An id without a generation number has part of a timestamp in these two bits. The bits could therefore be `01` by
 /// accident, but this is unlikely. An Apache server would need nine years of uptime to create such an id. Earlier
@@ -132,8 +132,8 @@ impl KeyedIds {
     /// Creates an allocator. It takes the server id and the start time from the session id `first`
     /// ([`first_id`](super::first_id)).
     ///
-    /// The counter begins at the start time in milliseconds, multiplied by 256. So ids stay unique across restarts if
-    /// the server creates at most 256 sessions per millisecond on average.
+    /// The counter begins at the start time in milliseconds, multiplied by 256. After a restart, it therefore begins
+    /// above its earlier values, unless the server created more than 256 sessions per millisecond on average.
     pub(super) const fn new(first: SessionId) -> Self {
         let first = first.0.cast_unsigned();
         Self { server: first & !(u64::MAX >> 8), next: (first >> 16 << 8) & Self::LOW }

@@ -10,7 +10,7 @@
 //! appends, snapshot writes and the preparation of new segments can therefore overlap.
 //!
 //! An implementation guarantees only the following:
-//! - Data survives a power failure after the [`Completion`] of a sync, or of a write with `durable: true`.
+//! - Data is durable after the [`Completion`] of a sync, or of a write with `durable: true`.
 //! - If a write is not synced, any subset of its 512-byte sectors may survive a power failure.
 //! - `rename` and `remove` are durable only after [`Disk::sync_directory`].
 //! - Concurrent writes may take effect in any order.

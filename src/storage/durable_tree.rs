@@ -243,8 +243,8 @@ impl DurableTree {
         self.get(path).map(|(_, stat)| stat)
     }
 
-    /// Replaces a znode's data. `version` is the version that the znode will have afterwards, so it must be the current
-    /// version plus one. This check rejects a writer that has not seen the current data.
+    /// Replaces a znode's data. `version` is the znode's new version and must be the current version plus one. A writer
+    /// that has not seen the current data is therefore rejected.
     ///
     /// # Errors
     /// See [`OperationError`]. The new data is guaranteed to be durable only if the call succeeds.

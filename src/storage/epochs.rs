@@ -169,12 +169,12 @@ pub fn is_epoch_file(name: &str) -> bool {
 /// The epoch of `last` may be higher than the saved `current` epoch. Apache refuses to start in that state. This server
 /// starts, as long as the epoch of `last` does not exceed the saved `accepted` epoch.
 ///
-/// A crash can cause this state, because a learner saves the leader's history before it saves the new `current` epoch.
-/// Keeping the older `current` is safe, because the server then loses every election against servers with the newer
-/// epoch.
+/// A crash can leave `current` older than the epoch of `last`, because a learner saves the leader's history before it
+/// saves the new `current`. Keeping the older `current` is safe, because the server then loses every election against
+/// servers with the newer epoch.
 ///
 /// # Errors
-/// Fails if both epoch files are damaged, if the two epochs contradict each other, or if they contradict the local
+/// Fails if both epoch files are damaged, or if the `accepted` and `current` epochs contradict each other or the local
 /// history.
 pub(super) fn read(disk: &mut dyn Disk, last: Zxid) -> Result<Found, StorageError> {
     let saved = Copies::read(disk)?;
@@ -195,7 +195,8 @@ pub(super) fn read(disk: &mut dyn Disk, last: Zxid) -> Result<Found, StorageErro
     Ok(Found { epochs: found, is_unsaved: !saved.are_both_sound })
 }
 
-/// Whether the `saved` epochs show that the log is lost. Before the first snapshot, nothing else can show that.
+/// Whether the `saved` epochs show that the log is lost. Until the first snapshot exists, the epochs are the only
+/// evidence of such a loss.
 ///
 /// A server creates its first log file at startup. It saves a current epoch only later, when it joins a leader. So a
 /// current epoch without any log file means that the log is lost.
@@ -203,8 +204,8 @@ pub(super) fn is_log_lost(disk: &mut dyn Disk, saved: Epochs) -> Result<bool, St
     Ok(saved.current > Epoch(0) && !disk.list()?.iter().any(|entry| entry.name.starts_with("log.")))
 }
 
-/// Returns the epochs of an Apache server whose history ends with the zxid `last`. If the file for an epoch is missing,
-/// the epoch of `last` is used instead.
+/// Returns the accepted and current epochs of an Apache server whose history ends with the zxid `last`. If `accepted`
+/// or `current` is `None` because its file is missing, it defaults to the epoch of `last`.
 ///
 /// # Errors
 /// If the two epochs are inconsistent with each other or with the zxid `last`.

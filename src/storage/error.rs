@@ -26,7 +26,7 @@ pub enum StorageError {
     Missing {
         /// File name within the data directory.
         file: String,
-        /// The byte offset in the missing file at which the required data begins or ends.
+        /// The byte offset in `file` at which the missing data begins or ends, or 0 if no such offset is known.
         offset: u64,
         /// The evidence that the file must have existed.
         what: String,

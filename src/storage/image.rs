@@ -31,8 +31,8 @@ const NULL_LEN: u32 = u32::MAX;
 
 /// Serializes one version of the tree and its sessions.
 ///
-/// Creating an `ImageSource` takes constant time. A snapshot needs a list of all ACLs in the tree, which can be slow to
-/// build. So the constructor does not build that list. The thread that writes the snapshot builds it on first use.
+/// Creating an `ImageSource` takes constant time. The slow step, listing all ACLs in the tree, runs on first use, on
+/// the thread that writes the snapshot.
 pub struct ImageSource {
     records: LazyCell<Records, Box<dyn FnOnce() -> Records + Send>>,
     is_foreign: bool,

@@ -173,8 +173,8 @@ impl Inode {
     /// Returns the file's contents after a simulated power failure.
     fn after_cut(&self, random: &mut u64) -> Sparse {
         let mut bytes = self.synced.clone();
-        // Each unsynced sector survives with probability `odds` / 4. The list includes 0 (no sector survives) and 4
-        // (all survive), because these outcomes would rarely occur by chance.
+        // Each unsynced sector survives with probability `odds` / 4. The value 0 loses all these sectors, and 4 keeps
+        // them all. Both extremes are included because they would rarely occur by chance.
         let odds = [0, 1, 2, 4][(draw(random) % 4) as usize];
         if self.bytes.len() != bytes.len() && draw(random).is_multiple_of(2) {
             bytes.resize(self.bytes.len());
@@ -304,7 +304,8 @@ impl SimDisk {
         self.device().capacity = capacity;
     }
 
-    /// Sets whether overwriting needs free space, as on btrfs. A write that runs out of space leaves partial data.
+    /// Sets whether overwriting needs free space, as on btrfs. If so, an overwrite that runs out of space may leave
+    /// partial data.
     pub fn set_copies_on_write(&self, copies_on_write: bool) {
         self.device().copies_on_write = copies_on_write;
     }

@@ -47,8 +47,7 @@ pub(super) struct SnapshotRepairs {
 
 impl UnrepairedLog {
     /// Rereads the log, starting after the zxid `from`. The log core calls this after it has truncated or replaced the
-    /// log. The result lists only repairs of the log. The core already repaired the snapshots and epochs when it was
-    /// opened.
+    /// log. The result lists no repairs for snapshots or epochs, because `LogCore::open` has already made those.
     pub(super) fn reread(disk: &mut dyn Disk, from: Zxid) -> Result<Self, StorageError> {
         let (tail, repairs) = LogIndex::read(disk)?.replay(from)?.skip_to_end(disk)?;
         Ok(Self { tail, repairs, snapshots: SnapshotRepairs::default(), epochs: None })

@@ -166,7 +166,8 @@ fn seconds(item: Item<'_>) -> Result<i64, DerError> {
     if !(1..=12).contains(&month) || !(1..=31).contains(&day) || hour > 23 || minute > 59 || second > 60 {
         return Err(WRONG);
     }
-    // Count days in the proleptic Gregorian calendar. Years start in March, so the leap day comes last.
+    // Count days in the proleptic Gregorian calendar. Treat March as the first month of the year, so that the leap day
+    // comes last.
     let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
     let days = year * 365 + year / 4 - year / 100 + year / 400 + (month * 153 + 2) / 5 + day - 719_469;
     Ok((days * 86_400 + hour * 3600 + minute * 60 + second).min(FOREVER))
@@ -230,7 +231,8 @@ fn attribute(mut parts: Der<'_>, text: &mut String) -> Result<(), DerError> {
     Ok(())
 }
 
-/// Decodes a string item; `None` for other types. Java reads every string type as UTF-8, even BMPString.
+/// Decodes a string item, or returns `None` for other types. Like Java, it reads every string type as UTF-8, even
+/// BMPString.
 fn string(value: Item<'_>) -> Option<String> {
     let is_string = matches!(
         value.tag,

@@ -104,9 +104,8 @@ fn certified(Identity { key, chain }: Identity) -> Result<CertifiedKey, TlsError
     let stranger = || TlsError::Certificate("it belongs to another key".to_owned());
     let key = match ring::default_provider().key_provider.load_private_key(key) {
         Ok(key) => key,
-        // For an EC key, an error here means that the certificate belongs to another key. Above, `with_public_key`
-        // combined our private key with the certificate's public key. Loading the result fails if these two keys are
-        // not a pair.
+        // For an EC key, `with_public_key` has combined our private key with the certificate's public key. Loading
+        // fails if the two are not a pair, so an error means that the certificate belongs to another key.
         Err(_) if is_curve => return Err(stranger()),
         Err(error) => return Err(TlsError::Key(error.to_string())),
     };

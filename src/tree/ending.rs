@@ -49,9 +49,8 @@ impl Tree {
         }
     }
 
-    /// Deletes one ephemeral znode of a closing session. This function is used when the close is split into several
-    /// transactions. The resulting `Change` needs the session id, but these transactions do not carry it. So the
-    /// function reads the id from the znode's `ephemeralOwner`.
+    /// Deletes one ephemeral znode of a session whose close is split into several transactions. These transactions do
+    /// not carry the session id, so the resulting `Change` takes it from the znode's `ephemeralOwner`.
     pub(super) fn delete_in_step(
         &mut self,
         path: &str,
@@ -75,9 +74,8 @@ impl Tree {
         Ok(())
     }
 
-    /// Prefetches memory to speed up the deletion of the znodes at `paths`. It prefetches each znode and its entry in
-    /// the parent's child map. It assumes that most of the znodes are siblings, so it uses only the parent of the first
-    /// path.
+    /// Prefetches the znodes at `paths` and their entries in the parent's child map, to speed up their deletion. Uses
+    /// only the first path's parent, on the assumption that most of the znodes are siblings.
     fn look_ahead(&self, paths: &[impl Deref<Target = str>; AHEAD_MAX]) {
         self.head.look_ahead(&paths.each_ref().map(|path| path.as_bytes()));
         let parent = split_path(&paths[0]).and_then(|(parent, _)| self.head.znode(parent));

@@ -1,6 +1,7 @@
 //! Address ranges of access control lists, as Apache's `IPAuthenticationProvider` reads them.
 
-/// An address with an optional prefix length. The sort order groups ranges with the same prefix length.
+/// An address with an optional prefix length. Within an address family, ranges with the same prefix length sort next to
+/// each other.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct IpRange {
     /// The address length in bytes: 4 or 16.

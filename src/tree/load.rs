@@ -166,8 +166,8 @@ impl Part {
 /// Runs two closures, sequentially or in parallel, and returns when both have finished.
 pub type Both<'a> = &'a dyn Fn(&mut (dyn FnMut() + Send), &mut (dyn FnMut() + Send));
 
-/// The children of one parent znode. The first field is the path of one of the children, which is used to find the
-/// parent's path. The second is the map of child names. The third holds the number of children and their total size.
+/// The children of one parent znode. The fields are one child's path (used to find the parent), the map of child names,
+/// and the children's count and total size.
 type Family = (SharedStr, Map<ChildName>, Usage);
 
 /// Builds a tree from the parts of a snapshot.

@@ -37,8 +37,8 @@ pub(super) fn quota_subject(quota_path: &str) -> Option<&str> {
     quota_path.strip_prefix(QUOTA_ROOT).filter(|path| path.starts_with('/'))
 }
 
-/// The limits of a quota, or its current usage, in the form `name=number`. A missing number counts as -1, which means
-/// no limit.
+/// The limits of a quota, or its current usage. A quota znode stores them as `name=number` pairs. A missing number
+/// counts as -1, which means no limit.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct StatsTrack<'a> {
     /// `count`: the number of znodes, including the znode that has the quota. In a limits znode, this is the soft
@@ -63,9 +63,8 @@ impl<'a> StatsTrack<'a> {
     /// Parses a quota's text, such as `count=4,bytes=5=;countHardLimit=10;byteHardLimit=10`. Clients can store any text
     /// in a quota znode, so this function skips malformed pairs. Apache throws an exception for them.
     ///
-    /// If the text is very long, this function reads only its first pairs. Parsing must stay fast, because every write
-    /// in a subtree with a quota parses the text. The usage values (`count` and `bytes`) are still found, because
-    /// Apache writes them first.
+    /// Every write in a subtree with a quota parses the text. To stay fast, this function reads only the first pairs of
+    /// a very long text. It still finds the usage values (`count` and `bytes`), because Apache writes them first.
     pub fn parse(data: &'a [u8]) -> Self {
         let mut track = Self::default();
         let Ok(text) = std::str::from_utf8(first_pairs(data)) else { return track };

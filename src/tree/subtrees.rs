@@ -9,14 +9,14 @@
 //! in one array, outside the znodes. Published znodes are immutable, so updating totals inside them would mean copying
 //! every ancestor of a changed znode.
 //!
-//! In the array, each total links to the total of the parent znode. When a znode changes, the writer follows these
-//! links to update its ancestors, at a few instructions per ancestor.
+//! In the array, a znode's total links to its parent's total. When a znode changes, the writer follows these links to
+//! update the totals of all ancestors. This costs a few instructions per ancestor.
 //!
-//! Only the writer can access the array, but readers need the descendant counts too. Each version therefore stores a
-//! copy of the counts of [`LARGE`] subtrees. Readers count a smaller subtree by visiting its znodes.
+//! Only the writer can access the array, but readers need the descendant counts too. Each version therefore stores the
+//! count of every large subtree (see [`LARGE`]). Readers count a smaller subtree by visiting its znodes.
 //!
-//! A znode has a total only while it has children. The root has none, because the view already knows the znode count
-//! and the data size of the whole tree.
+//! A znode has a total only while it has children. The root never has a total, because the view already knows the znode
+//! count and the data size of the whole tree.
 
 use super::map::{Heap, Map};
 use super::view::View;
@@ -110,8 +110,8 @@ impl Subtrees {
         }
     }
 
-    /// Adds the `usage` of newly created znodes to the totals of all their ancestors. The znodes have the same parent,
-    /// and `parent` identifies that parent's total.
+    /// Adds the `usage` of newly created sibling znodes to the totals of all their ancestors. `parent` is the id of
+    /// their parent's total.
     pub(super) fn add(&mut self, parent: SubtreeId, usage: Usage) {
         let mut lowest_large = None;
         self.update(parent, |subtree, total| {
@@ -193,8 +193,8 @@ impl Subtrees {
         for znode in gone {
             self.shift(head, znode.path(), usage(znode).negated());
         }
-        // First restore the link from each total to its parent's total, because the next loop follows these links. A
-        // link may be wrong by now, because a version newer than `was` may have reused the total for another znode.
+        // A version newer than `was` may have reused a total for another znode, and linked it to a different parent.
+        // Restore the links first, because the next loop follows them.
         for znode in &back {
             self.link(was, znode.children.subtree(), znode.path());
         }

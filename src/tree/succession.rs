@@ -26,12 +26,15 @@ impl View {
     /// czxid and ctime. If `other` is really a later state, it either still has the znode or shows that the znode was
     /// deleted.
     ///
-    /// A znode may be missing from `other` although its parent is there. That is no loss if the znode was deleted
-    /// later. A deletion updates the parent's pzxid, so that pzxid must then be higher than the zxid of `self`.
+    /// If `other` has a znode's parent but not the znode, the znode was either deleted or lost. Every deletion updates
+    /// the parent's pzxid. So the znode counts as deleted if that pzxid is higher than the zxid of `self`, and as lost
+    /// otherwise.
     ///
     /// This function also reports a loss if `other` contains none of the znodes of `self`. In that case, nothing proves
-    /// that the two states share a history. The comparison ignores ephemerals, because they end with their sessions.
-    /// The run time is linear in the number of znodes.
+    /// that the two states share a history.
+    ///
+    /// The whole check ignores ephemerals, because they end with their sessions. The run time is linear in the number
+    /// of znodes.
     pub fn loss_by(&self, other: &Self) -> Option<Loss> {
         let (mut znodes, mut survivors, mut oldest) = (0, 0, i64::MAX);
         let (mut first, mut lost) = (None, None);
@@ -43,9 +46,8 @@ impl View {
             survivors += usize::from(later.is_some());
             let is_explained = match later {
                 Some(later) => is_later(znode, later),
-                // The znode is missing from `other`. That is no loss if the znode was deleted, which gives its parent a
-                // newer pzxid in `other`. The parent may be missing too. In that case, this loop detects any loss when
-                // it visits the parent.
+                // The znode is missing from `other`. That is no loss if a newer pzxid of its parent shows a deletion.
+                // If the parent is missing too, leave the decision to the iteration that visits the parent.
                 None => other.znode(parent(znode)).is_none_or(|parent| parent.persisted().pzxid > self.zxid()),
             };
             if !is_explained {

@@ -206,8 +206,8 @@ impl View {
         count
     }
 
-    /// Visits the subtree at `path`, if any, parents first. It does not recurse, because a path can be as deep as the
-    /// maximum request size allows, which could overflow the stack.
+    /// Visits the subtree at `path`, if it exists, parents first. Uses a loop, because recursion could overflow the
+    /// stack: only the maximum request size limits a path's depth.
     pub(super) fn descend<'v>(&'v self, path: &str, mut visit: impl FnMut(&'v Znode)) {
         let mut open = Vec::from_iter(self.znode(path));
         while let Some(znode) = open.pop() {

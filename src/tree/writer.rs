@@ -113,15 +113,15 @@ pub struct Change {
     pub path: SharedStr,
     /// The transaction that caused the change.
     pub zxid: Zxid,
-    /// The ACL that decides which watchers receive the event: a watcher needs READ permission. This is the changed
-    /// znode's ACL. For an event about changed children, it is the ACL of their parent.
+    /// The ACL of the znode at `path`. For an event about changed children, that znode is the parent. A watcher
+    /// receives the event only if this ACL grants it READ permission.
     pub acl: Arc<AclEntry>,
     /// Which kinds of watches to trigger: data watches, child watches or both.
     pub tables: Tables,
     /// Bytes of data that a create or setData wrote, or 0 for other operations. Used for metrics.
     pub data_len: u32,
-    /// If an ephemeral znode was deleted because its session ended, the id of that session. Otherwise
-    /// [`SessionId::NONE`]. The audit log uses it.
+    /// The session whose end deleted this ephemeral znode, or [`SessionId::NONE`] for any other change. The audit log
+    /// uses it.
     pub ended_session: SessionId,
 }
 
@@ -340,9 +340,9 @@ impl Tree {
                 };
                 let stat = self.create(create, owner, zxid, time, changes);
                 if header.op == OpCode::CREATE && stat == Err(ErrorCode::NODE_EXISTS) {
-                    // The znode may already exist because it came from an Apache snapshot, which is written while the
-                    // tree changes. That snapshot may hold the parent as it was before this create. So update the
-                    // parent's cversion, even though the create failed.
+                    // An Apache snapshot is written while the tree changes. It may therefore already contain this
+                    // znode, but still have the parent's old cversion. So update that cversion even though the create
+                    // failed.
                     self.raise_cversion(&create.path, create.parent_cversion, zxid);
                 }
                 stat.map(Some)
@@ -546,8 +546,8 @@ impl Tree {
 
     /// Removes a znode that has no children. The caller must already have removed it from its parent's child map.
     ///
-    /// The tree tracks the number and size of each parent's descendants, and this function subtracts the znode from
-    /// those totals. `subtree` is the id of the parent's totals.
+    /// Also subtracts the znode from its parent's totals (the number and size of the parent's descendants). `subtree`
+    /// is the id of these totals.
     fn remove(&mut self, path: &SharedStr, subtree: SubtreeId) {
         let head = &mut self.head;
         let znode = head.nodes.get(head.seed, path).unwrap_or_else(|| panic!("cannot remove {path}: no such znode"));

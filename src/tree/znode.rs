@@ -284,8 +284,8 @@ impl Children {
         Self(Some(Box::new((names, subtree))))
     }
 
-    /// Returns the id of the entry in `subtrees` for the znode that has these children. The entry holds the number of
-    /// that znode's descendants and their total data size.
+    /// Returns the id of the parent znode's entry in `subtrees`. The entry holds the number of the parent's descendants
+    /// and their total data size.
     pub(super) fn subtree(&self) -> SubtreeId {
         self.present().map_or(SubtreeId::NONE, |(_, subtree)| *subtree)
     }
@@ -332,9 +332,8 @@ impl Deref for Children {
 }
 
 impl Clone for Znode {
-    /// The clone shares its set of children with the original, instead of getting a copy. So only the map that stores
-    /// this znode may call `clone`. The sharing is safe there, because the map replaces the original with the clone in
-    /// the current version.
+    /// Only the map that stores this znode may call `clone`, because the clone shares its set of children with the
+    /// original. The map can do so safely: it replaces the original with the clone in the current version.
     fn clone(&self) -> Self {
         Self { path: self.path.clone(), data: self.data.clone(), children: self.children.share(), ..*self }
     }
@@ -421,8 +420,8 @@ pub(super) struct Owner {
 }
 
 impl Clone for Owner {
-    /// Shares `paths` with the original instead of copying it. This is safe only if the clone replaces the original in
-    /// the current version of the tree. Therefore only the map that stores the `Owner` entries may call this method.
+    /// The clone shares `paths` with the original. Sharing is safe only if the clone replaces the original in the
+    /// current version of the tree. Therefore only the map that stores the `Owner` entries may call this method.
     fn clone(&self) -> Self {
         Self { session: self.session, paths: self.paths.share() }
     }

@@ -47,8 +47,7 @@ pub struct Burst {
     /// Indexes into `touched`, in event order. Each event appends one index for every watched path that it affects.
     log: Vec<usize>,
     /// Prevents duplicate events for watchers that fetched their events early with [`take`](Self::take), before the
-    /// burst fired. Each entry records the state at the watcher's last `take` call. It holds the value of the `events`
-    /// field and the length of `log` at that time.
+    /// burst fired. Each entry holds `events` and the length of `log` as they were at the watcher's last `take` call.
     early: HashMap<Watcher, (Events, usize), FixedState>,
     /// Scratch space in which the events of each watcher are collected while the burst fires. At other times, all
     /// entries are zero.
@@ -68,13 +67,14 @@ struct Touched {
     above: Option<usize>,
 }
 
-/// For each watch mode, the set of events that a watch of that mode receives. A `ByMode` holds the events of one path.
-/// It can also combine the events of several paths that have the same watchers.
+/// The events that a watch receives, as one set per watch mode. The events belong to one path, or to several paths that
+/// have the same watchers.
 #[derive(Clone, Copy, Default)]
 struct ByMode([Events; MODE_BITS as usize]);
 
 impl ByMode {
-    /// Adds the events of a path. A one-shot watch gets only the path's first data event, or its first child event.
+    /// Adds the events of a path. A one-shot data watch gets only the path's first data event, and a one-shot child
+    /// watch only its first child event.
     fn with(mut self, path: &Touched) -> Self {
         let first = |events: Events| events & events.wrapping_neg();
         let mut add = |mode: Modes, events: Events| self.0[mode.trailing_zeros() as usize] |= events;

@@ -7,12 +7,12 @@
 //! path has a sorted list of its watchers. In a path's list, one 32-bit word holds a watcher and its watch modes. Up to
 //! four such words are stored inline in the path's slot.
 //!
-//! **Long paths.** As in Apache, clients may set any number of watches, but the table limits the memory for long paths.
-//! A path can be as long as a request, so 300 watches on 1 MB paths would hold 300 MB.
+//! **Long paths.** The table limits the memory for long paths. A path can be as long as a request, so 300 watches on 1
+//! MB paths would otherwise hold 300 MB. As in Apache, the number of watches is not limited.
 //!
-//! The first [`SHORT_PATH_BYTES`] of a path do not count, and the remaining bytes are its *long bytes*. The total of
-//! long bytes is limited per watcher ([`LONG_BYTES_MAX`]) and per table ([`ALL_LONG_BYTES_MAX`]). A path counts once
-//! for each of its watchers, because each watcher gets its own copy of an event.
+//! A path's *long bytes* are those after its first [`SHORT_PATH_BYTES`]. Their total is limited per watcher
+//! ([`LONG_BYTES_MAX`]) and per table ([`ALL_LONG_BYTES_MAX`]). A path counts once for each of its watchers, because
+//! each watcher gets its own copy of an event.
 //!
 //! These limits never reject a watch on a short path. The shard has a separate limit on the memory of all watches
 //! ([`WatchTable::bytes`]).
@@ -237,9 +237,9 @@ const PATH_OVERHEAD_BYTES: usize = 80;
 /// The memory that one watch uses: 4 bytes in its path's list of watchers, and 4 bytes in its watcher's list of paths.
 const WATCH_BYTES: usize = 8;
 
-/// How many extra stale entries a watcher's list of paths may hold before it is cleaned up. An entry becomes stale when
-/// its watch fires, because firing does not update the list. The cleanup runs once the list is longer than `2 * live +
-/// STALE_SLACK`. Here `live` is the number of paths that the watcher still watches.
+/// The number of extra stale entries allowed in a watcher's list of paths. An entry becomes stale when its watch fires,
+/// because firing does not update the list. A watcher that still watches `live` paths has its list cleaned up when the
+/// length exceeds `2 * live + STALE_SLACK`.
 const STALE_SLACK: usize = 8;
 
 impl WatchTable {
@@ -289,8 +289,8 @@ impl WatchTable {
         true
     }
 
-    /// Whether `watcher` may add a watch on this long path. True if the path fits within the byte limits, or if
-    /// `watcher` already watches the path.
+    /// Whether `watcher` may add a watch on `path`, which is longer than `SHORT_PATH_BYTES`. True if the path fits
+    /// within the memory limits for long paths, or if `watcher` already watches it.
     fn has_room_for(&self, path: &str, watcher: Watcher) -> bool {
         let held = self.long_bytes_of.get(&watcher).copied().unwrap_or(0);
         let has_room =
@@ -510,8 +510,7 @@ impl WatchTable {
         })
     }
 
-    /// Removes one-shot watches from the paths in `slots`. `spent` holds the watch modes to remove. They are removed
-    /// for every watcher of these paths.
+    /// Removes the one-shot watch modes in `spent` from every watcher of the paths in `slots`.
     ///
     /// All the paths must have identical watcher lists, because the function updates one list and copies it to the
     /// others. Afterwards, the caller must release each path that has no watchers left.

@@ -217,9 +217,8 @@ impl Paths {
         self.entries.get(slot.0 as usize).map(|entry| &*entry.path)
     }
 
-    /// Returns the watchers of a slot, or an empty set if the slot no longer exists. The table frees all its slots when
-    /// its last path is removed. But each watcher keeps its own list of slots, and the table does not update those
-    /// lists. So a caller may still pass a freed slot.
+    /// Returns the watchers of a slot, or an empty set if the slot no longer exists. The table frees all slots when its
+    /// last path is removed. A watcher's list of slots is not updated then, so a caller may still pass a freed slot.
     pub(super) fn watchers(&self, slot: PathSlot) -> &Watchers {
         const NOBODY: &Watchers = &Watchers::NONE;
         self.entries.get(slot.0 as usize).map_or(NOBODY, |entry| &entry.watchers)
@@ -281,10 +280,9 @@ impl Paths {
             assert!(self.index[at].slot != NO_SLOT, "the slot of a watched path is not in the index");
             at = (at + 1) & mask;
         }
-        // Close the gap that the removed entry leaves at `at`, by moving later entries back (backward-shift deletion).
-        // A lookup starts at the position that the hash selects (`home`), and stops at the first gap. So it would miss
-        // the entries after this gap. An entry must never move to a position before its `home`, because a lookup would
-        // miss it there too.
+        // A lookup starts at the position that the hash selects (`home`), and stops at the first gap. The removed entry
+        // leaves a gap at `at`, which would hide later entries. So move them back to close it (backward-shift
+        // deletion). Never move an entry before its `home`, where a lookup would not find it.
         let mut behind = at;
         loop {
             behind = (behind + 1) & mask;
@@ -326,9 +324,9 @@ fn parent(path: &str) -> Option<&str> {
 mod tests {
     use super::*;
 
-    /// The `above` method must not confuse the path in a reused slot with the path that the slot held before. The test
-    /// adds and removes long paths under `/aaa...` and `/bbb...` at random. Freed slots are therefore reused for
-    /// different paths of the same length.
+    /// `Paths::above` must not confuse the path in a reused slot with the slot's previous path. The test adds and
+    /// removes long paths under `/aaa...` and `/bbb...` at random. Freed slots are therefore reused for different paths
+    /// of the same length.
     #[test]
     fn long_ancestors_are_found_while_watches_come_and_go() {
         let levels =

@@ -1,8 +1,8 @@
-//! Caches which long watched paths are prefixes of each other, so that watch events need not repeat the comparisons.
+//! Caches the results of prefix comparisons between long watched paths, so that watch events need not repeat them.
 //!
 //! An event must find the watched ancestors of its path. The lookup uses hashes, but equal hashes do not prove that two
-//! paths are equal. So each ancestor that the lookup finds must also be compared byte by byte. If all ancestors of a
-//! path of 16 KB are watched, these comparisons read 64 MB per event.
+//! paths are equal. So each ancestor that the lookup finds must also be compared byte by byte. A path of 16 KB can have
+//! 8,000 ancestors. If all are watched, these comparisons read 64 MB per event.
 //!
 //! To avoid most comparisons, each long watched path remembers the last watched path that was found to be its prefix.
 //! For example, an event on `/a/b/c` checks the nearest ancestor first, and confirms `/a/b` byte by byte. Suppose that
@@ -16,8 +16,8 @@ use foldhash::fast::FixedState;
 
 use super::slot::PathSlot;
 
-/// The prefix cache of a watch table. For each long watched path, the cache remembers one shorter watched path that is
-/// a prefix of it. If several such prefixes were found, the cache keeps the most recent one.
+/// The prefix cache of a watch table. Each long watched path remembers one prefix: the watched ancestor that was most
+/// recently confirmed by a comparison.
 #[derive(Clone, Debug)]
 pub(super) struct Prefixes {
     by_slot: HashMap<PathSlot, LongPath, FixedState>,
@@ -49,8 +49,7 @@ impl Prefixes {
     }
 
     /// Returns whether the path in slot `shorter` is a prefix of the path in slot `longer`. The cache stores one known
-    /// prefix for each path. If it stores `shorter` for `longer`, the result is true without a comparison. Otherwise,
-    /// this function calls `compare` and caches a positive result.
+    /// prefix for each path. On a cache miss, this function calls `compare` and caches a positive result.
     ///
     /// # Panics
     /// If one of the paths was not [added](Self::add).

@@ -60,8 +60,8 @@ impl SmallVec32 {
         self.insert(self.as_slice().len(), value);
     }
 
-    /// Keeps the first `kept` values, and removes and returns the rest. If the values are stored inline, removes and
-    /// returns all of them, regardless of `kept`.
+    /// Removes values from the list and returns them. A list on the heap keeps its first `kept` values. An inline list
+    /// keeps none, regardless of `kept`.
     pub(super) fn take_behind(&mut self, kept: usize) -> Self {
         match self {
             Self::Many(values) if kept > 0 => Self::Many(values.split_off(kept.min(values.len()))),

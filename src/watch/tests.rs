@@ -195,8 +195,8 @@ fn a_watcher_whose_list_has_a_duplicate_slot_can_be_dropped() {
     table.add("/a", WatchKind::Data, A);
     table.add("/b", WatchKind::Data, A);
     assert_eq!(heard(&mut table, EventType::NodeDeleted, "/a"), [A]);
-    // The watch on /a has fired, so its slot in the table is free. However, A's list of slots still contains it. The
-    // watch on /c reuses that slot, so A's list then contains the slot twice.
+    // The watch on /a has fired, so its slot in the table is free, but A's list still contains that slot. The watch on
+    // /c reuses the slot, which then appears in A's list twice.
     table.add("/c", WatchKind::Data, A);
     table.drop_watcher(A);
     assert!(table.is_empty() && table.left.is_empty() && table.paths.is_empty());

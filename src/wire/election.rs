@@ -36,7 +36,7 @@ pub const NOTIFICATION_VERSION: i32 = 2;
 /// connection open. After any other error, the caller must close the connection.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum ElectionDecodeError {
-    /// The handshake version is unknown. If the first number of a handshake is negative, that number is the version.
+    /// The handshake starts with a negative number, which denotes a version, but that version is unknown.
     #[error("unknown handshake version {0}")]
     HelloVersion(i64),
     /// The length field of the addresses in a handshake is out of range.

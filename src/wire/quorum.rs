@@ -27,8 +27,8 @@ use crate::ids::{HistoryId, ServerId, SessionId, Zxid};
 pub const IDENTITIES_MAX: usize = 1024;
 
 /// Maximum total size, in bytes, of the client identities that are decoded from one packet. A forwarded request that
-/// exceeds it is treated as having no identities. The leader does not close the connection, because a correct Apache
-/// follower can send such a request: Apache has no such limit.
+/// exceeds this limit is treated as having no identities. Apache has no such limit, so a correct Apache follower can
+/// send such a request. The leader therefore keeps the connection open.
 pub const IDENTITIES_BYTES_MAX: usize = 1 << 20;
 
 /// The protocol version: ZAB 1.0 with LEADERINFO and ACKEPOCH. Peers with an older version are rejected.
@@ -81,7 +81,7 @@ packet_types! {
     NEWLEADER = 10;
     /// Follower to leader: the first packet, which identifies the follower.
     FOLLOWERINFO = 11;
-    /// Leader to learner: a quorum follows the leader, so the learner may serve clients.
+    /// Leader to learner: the leader has a quorum, so the learner may serve clients.
     UPTODATE = 12;
     /// Leader to learner: the missing transactions follow.
     DIFF = 13;
@@ -209,7 +209,8 @@ impl LearnerInfo {
 /// See [`LearnerInfo::ends_in_steps`].
 const ENDS_IN_STEPS: i32 = i32::from_be_bytes(*b"zoo2");
 
-/// The data of LEADERINFO. Apache servers send only the protocol version and ignore trailing bytes.
+/// The data of LEADERINFO. An Apache leader sends only the protocol version. An Apache learner ignores any bytes after
+/// it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LeaderInfo {
     /// The leader's protocol version.
@@ -429,8 +430,8 @@ impl PacketReader {
         self.unread.len()
     }
 
-    /// Takes all buffered bytes after the last packet, so that the caller can read a snapshot from them. If the
-    /// snapshot ends before these bytes do, the caller must return the remainder with `push`.
+    /// Takes all buffered bytes after the last packet, so that the caller can read a snapshot from them. The caller
+    /// must `push` back any bytes that follow the snapshot.
     pub fn take_rest(&mut self) -> Bytes {
         self.needed = HEAD + 4;
         self.unread.split().freeze()

@@ -43,8 +43,8 @@ pub struct SessionKey {
     pub secret: Secret,
     /// The key's number, which is less than [`GENERATIONS`].
     pub generation: u8,
-    /// Whether the ensemble still derives passwords from this key. It stops doing so when a server without key support
-    /// joins.
+    /// Whether the ensemble still derives passwords from this key. The key goes out of use when a server without key
+    /// support joins.
     pub stage: KeyStage,
 }
 
@@ -63,10 +63,10 @@ pub enum KeyChange {
     Withdraw,
 }
 
-/// An error transaction with this code reports no failure. It tells the members to start using the session password
-/// key.
+/// The code of an error transaction that tells the members to start using the session password key. The code does not
+/// indicate a failure.
 pub const KEY_IN_USE: ErrorCode = ErrorCode(-9001);
-/// An error transaction with this code reports no failure. It tells the members to stop using the session password key.
+/// Like `KEY_IN_USE`, but tells the members to stop using the session password key.
 pub const KEY_WITHDRAWN: ErrorCode = ErrorCode(-9002);
 
 /// The offset of the key in a transaction record. The key follows the header, the body and the digest. The body is
@@ -186,8 +186,8 @@ impl KeyUse {
         out.into()
     }
 
-    /// Returns whether the sender of `packet` supports and uses a session password key. The packet is a FOLLOWERINFO,
-    /// OBSERVERINFO or LEADERINFO.
+    /// Reads the sender's `KeyUse` from a FOLLOWERINFO, OBSERVERINFO or LEADERINFO packet. Returns `Unable` if the
+    /// packet has none.
     pub fn read(packet: &QuorumPacket) -> Self {
         let data = packet.data.as_deref().unwrap_or_default();
         match data.get(info_len(packet.kind)..).and_then(|rest| rest.strip_prefix(ABLE)) {

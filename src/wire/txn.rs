@@ -328,8 +328,8 @@ impl<'a> TxnRecord<'a> {
             TxnDigest::LEN.. => Some(TxnDigest { version: reader.i32()?, tree: reader.i64()?.cast_unsigned() }),
             _ => None,
         };
-        // Ignore a digest with version 0, because it is only padding. A record can store a session key after the digest
-        // (see `session_key`). If such a record has no digest, zeros take the digest's place.
+        // A digest with version 0 is only padding, so ignore it. The padding occurs in a record that has a session key
+        // but no digest (see `session_key`). The key is stored after the digest, so zeros must fill the digest's place.
         Ok(Self { header, txn, digest: digest.filter(|digest| digest.version != 0) })
     }
 

@@ -56,8 +56,8 @@
 //! # Reconfiguration
 //!
 //! A reconfig transaction contains a new configuration, whose version is the transaction's zxid. Until the transaction
-//! commits, the leader needs a quorum of the old configuration *and* a quorum of the new one. It needs both to commit
-//! later records and to stay leader. After the commit, only the new configuration counts.
+//! commits, the leader needs two quorums: one of the old configuration *and* one of the new. Without both, it can
+//! neither commit later records nor stay leader. After the commit, only the new configuration counts.
 //!
 //! The other servers also require both quorums, which rules out two leaders during a reconfiguration. Before a server
 //! acknowledges the reconfig transaction, it saves the new configuration as its *last seen* configuration. Until the
@@ -218,9 +218,9 @@ impl Options {
     /// last known to be current. It renews the lease every half tick, so a renewal can be a whole tick late without
     /// causing a gap.
     ///
-    /// The lease must be short, because a server must stop answering a client within two ticks after its session ends.
-    /// The leader's lease lasts 1.5 ticks, and a learner's lease ends at most 0.25 ticks later. The total of 1.75 ticks
-    /// is within that limit.
+    /// The lease must be short, because a server must stop answering a client within two ticks after the client's
+    /// session ends. The leader's lease lasts 1.5 ticks, and a learner's lease ends at most 0.25 ticks later. The total
+    /// of 1.75 ticks is within that limit.
     fn lease(&self) -> Duration {
         Duration::from_millis(u64::from(self.settings.tick_ms) * 3 / 2)
     }
@@ -233,8 +233,7 @@ impl Options {
     /// Whether `server` counts towards the quorums that establish a term. Only a voter can count, and a voter that
     /// connects as a follower always does.
     ///
-    /// A voter may also connect as an observer. Whether that observer counts depends on which configuration lists it as
-    /// a voter.
+    /// A server may connect as an observer although a configuration lists it as a voter. There are two cases.
     ///
     /// The observer counts if it is about to become a voter, meaning that only the proposed configuration lists it as
     /// one. The leader may need this observer to form a quorum of the proposed configuration
@@ -256,8 +255,8 @@ impl Options {
         self.configurations().all(|configuration| configuration.contains_quorum(servers.iter().copied()))
     }
 
-    /// Whether every possible quorum includes at least one of `servers`. This must hold for both the committed and the
-    /// proposed configuration.
+    /// Whether every possible quorum, in both the committed and the proposed configuration, includes at least one of
+    /// `servers`.
     fn is_in_every_quorum(&self, servers: &BTreeSet<ServerId>) -> bool {
         self.configurations().all(|configuration| {
             let others = configuration.participants().map(|member| member.id).filter(|id| !servers.contains(id));

@@ -13,8 +13,8 @@ const READS: &str = r#", operation=~"get.*|exists|multiRead""#;
 const WRITES: &str = r#", operation=~"create|create2|createContainer|createTTL|delete|setData|setACL|multi""#;
 
 /// Builds a query that computes one quantile across all servers selected in the dashboard. Prometheus stores a
-/// histogram in either native or classic form, so the query tries both. `matchers` holds any additional label matchers
-/// and must then start with a comma, as in `, stage="sync"`.
+/// histogram in either native or classic form, so the query tries both. `matchers` is either empty or holds additional
+/// label matchers with a leading comma, as in `, stage="sync"`.
 fn quantile(quantile: f64, histogram: &str, matchers: &str, by: &str) -> String {
     let classic_by = if by.is_empty() { "le".to_owned() } else { format!("le, {by}") };
     format!(

@@ -16,8 +16,8 @@ use crate::time::Instant;
 
 const LENGTH: Duration = Duration::from_mins(10);
 
-/// A sliding time window for the quantiles of the summary metrics. It saves a copy of all summaries periodically, and
-/// computes the quantiles from these copies.
+/// A sliding time window for the quantiles of the summary metrics. It periodically saves a copy of all summaries. The
+/// values in the window are the current values minus the oldest copy.
 #[derive(Debug)]
 pub struct Window {
     /// The saved copies other than `newest`, oldest first.

@@ -159,8 +159,8 @@ mod tests {
         assert!(timeline.add(&second(0, 1000)).is_none());
         let both = timeline.add(&second(0, 2000)).expect("both threads have reported");
         assert_eq!((both.operations, both.p50_us, both.max_us), (20, 1.0, 2.0));
-        // A run can consist of several measurements. Here one measurement ends during second 2, and the next reports
-        // the rest of that second.
+        // A run can consist of several measurements. Here one measurement ends partway through second number 2, and the
+        // next measurement covers the rest of that second.
         let part = Second { is_whole: false, ..second(2, 1000) };
         assert!(timeline.add(&part).is_none() && timeline.add(&part).is_none());
         timeline.add(&second(2, 1000));

@@ -63,8 +63,8 @@ impl Layout {
         format!("{}/{}", self.scratch, PLACES[0])
     }
 
-    /// The path template of a znode that a connection creates below its own parent znode. Placeholder 1 stands for the
-    /// new znode's number.
+    /// The path template of a child of the connection's parent znode. The placeholder `PLACES[1]` stands for the
+    /// child's number.
     pub(super) fn child(&self) -> String {
         format!("{}/{}", self.parent(), PLACES[1])
     }

@@ -455,8 +455,7 @@ impl<'a> Runner<'a> {
             if left.is_zero() || self.stop.load(Ordering::Relaxed) {
                 break;
             }
-            // Some of the znodes may still exist, so accept NODE_EXISTS. The previous round may have run out of time
-            // before it deleted them all.
+            // The previous round may have run out of time before it deleted all the znodes, so accept NODE_EXISTS.
             self.batch("creating znodes", Op::Create, &made, THERE, keys.into(), share(keys, args.threads))?;
             if self.stop.load(Ordering::Relaxed) {
                 break;

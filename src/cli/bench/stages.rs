@@ -13,7 +13,8 @@ use crate::tls::Connector;
 /// How long a server may take to answer.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The statistics that a server reports for each stage: mean, percentiles, maximum and count since it started.
+/// The statistics that a server reports for each stage: mean, percentiles, maximum and count. They cover the time since
+/// the server started or since the last `srst`.
 const FIGURES: [&str; 6] = ["avg", "p50", "p99", "p999", "max", "cnt"];
 
 /// Maps the name of a stage to its statistics, which are keyed by names such as `avg` or `p99`.

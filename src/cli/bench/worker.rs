@@ -88,8 +88,7 @@ pub(super) trait Work {
         false
     }
 
-    /// The operation type to use for requests that were due but never sent. The statistics count those requests under
-    /// this type.
+    /// The operation type under which the statistics record requests that were due but never sent.
     fn op(&self) -> Op {
         Op::Get
     }
@@ -101,8 +100,8 @@ pub(super) enum After {
     /// Send the next request.
     Go,
     /// Send the next request, and also let the thread's first connection start sending. The watch workload returns this
-    /// value once it has set all its watches. In that workload, the first connection does the writes, and must wait
-    /// until then.
+    /// value once it has set all its watches. That workload writes on the first connection, and must not start writing
+    /// earlier.
     First,
     /// The session and its connection are closed.
     Ended,
@@ -321,8 +320,8 @@ impl Worker {
             let (at, round) = self.turn;
             let connection = &mut self.connections[at];
             connection.owed += 1;
-            // Connections become due in round-robin order. Once `due` contains them all, a further entry would be a
-            // duplicate.
+            // Add each connection only once. Connections become due in round-robin order, so none repeats until `due`
+            // contains them all.
             if due.len() < pace.paced(self.connections.len()) {
                 due.push(at);
             }

@@ -80,8 +80,8 @@ pub fn run(args: &ShellArgs) -> ExitCode {
     };
     if !command.is_empty() {
         shell.last = shell.execute(&command, None);
-        // When the shell runs only one command, its result must be the last output. So hide the event that closing the
-        // session causes.
+        // When the shell runs only one command, that command's result must be the last output. Closing the session
+        // causes an event, so hide events first.
         screen.set_shows_events(false);
         shell.client.close();
         return shell.last.code();

@@ -68,9 +68,9 @@ struct Server {
 
 impl Server {
     fn ask(&self) -> Result<(Port, Health), String> {
-        // The port may be a client port or an HTTP port. Try `srvr` first. Every client port allows this command, and
-        // the newline makes an HTTP server reject it at once. Trying HTTP first would make Apache log a warning if this
-        // is a client port.
+        // The port may be a client port or an HTTP port. Try `srvr` first, because an HTTP request to a client port
+        // makes Apache log a warning. Every client port allows `srvr`. An HTTP server rejects it at once, because of
+        // the trailing newline.
         let response = self.send("srvr\r\n")?;
         if response.starts_with("HTTP/") {
             return Ok((Port::Admin, self.ask_admin_port()?));

@@ -98,7 +98,8 @@ fn conflict(answers: &[Answer]) -> Option<String> {
     let count = |port: Option<Port>, role: Role| {
         working().filter(|(own, health)| port.is_none_or(|port| port == *own) && health.role == Some(role)).count()
     };
-    // Count client ports and admin ports separately, because the user may have listed both ports of one server.
+    // The user may have listed both the client port and the admin port of one server. Count each kind of port
+    // separately, so that such a server does not look like two.
     let is_repeated = |role| [Port::Client, Port::Admin].into_iter().any(|port| count(Some(port), role) > 1);
     let standalone = count(None, Role::Standalone);
     if is_repeated(Role::Standalone) || (1..working().count()).contains(&standalone) {

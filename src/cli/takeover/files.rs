@@ -34,7 +34,7 @@ pub(super) fn give(path: &Path, like: &Path) -> io::Result<()> {
 /// Removes permissions from `folder`, so that it is no more accessible than the reference folder `like`. Does nothing
 /// if `like` does not exist.
 ///
-/// The snapshot and log files in `like` also count. If the group cannot read one of those files, the group loses all
+/// Also checks the snapshot and log files in `like`. If the group cannot read one of those files, the group loses all
 /// access to `folder`. The same rule applies to the permission class "others".
 pub(super) fn restrict_like(folder: &Path, like: &Path) -> io::Result<()> {
     const GROUP_AND_OTHERS: [u32; 2] = [0o070, 0o007];
@@ -90,9 +90,9 @@ impl NewFolders {
     }
 }
 
-/// Creates `folder` on the device that holds Apache's data. That data is in `version-2`, in the same directory as
-/// `folder`. The operator may have made `version-2` a symbolic link, for example to another disk. In that case, the
-/// real folder is created next to the link's target, and `folder` becomes a link to the real folder.
+/// Creates `folder` on the same device as its sibling `version-2`, which holds Apache's data. If `version-2` is a
+/// symbolic link, for example to another disk, `folder` also becomes a link. It points to a new directory next to the
+/// target of `version-2`.
 fn create_folder(folder: &Path) -> io::Result<()> {
     let place = folder.with_file_name(APACHE_FOLDER);
     if place.is_symlink() {
@@ -164,9 +164,8 @@ pub(super) fn put_in_place(folders: &[PathBuf], last: Zxid) -> io::Result<()> {
     }
     for (folder, place) in folders.iter().zip(&places).rev() {
         if place.exists() {
-            // Move the new folder to `place`, and preserve the old data under the name `kept`. To do so, rename the new
-            // folder to `kept`, and then swap it with `place`. Swapping without that rename would give the old data the
-            // temporary name `version-2.new`. The next export deletes any folder with that name.
+            // Rename the new folder to `kept`, then swap it with `place`, so that the old data ends up at `kept`. A
+            // direct swap would leave the old data at `version-2.new`, which the next export deletes.
             let kept = free_name(place.parent().expect("path has a parent"), &old_name);
             fs::rename(folder, &kept)?;
             exchange(&kept, place)?;

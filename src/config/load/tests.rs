@@ -517,8 +517,8 @@ fn newest_membership_is_used_from_any_file() {
     let (_, _, quorum) = load("version=7", &[next("server.2=b:1:2\nserver.4=d:1:2\nversion=7")]);
     assert_eq!(quorum.last_seen, None, "the proposed configuration is already active");
     // Old Apache servers can leave behind a `.next` file that does not come from a reconfiguration. The version in such
-    // a file is a zxid with counter 0. If zoo.cfg has no version, this server ignores the file. Otherwise it treats the
-    // file as a proposed configuration.
+    // a file is a zxid with counter 0. If zoo.cfg has no version, this server ignores the file. Otherwise the file
+    // counts as a proposed configuration.
     let (_, _, quorum) = load("", &[next("server.2=b:1:2\nserver.4=d:1:2\nversion=500000000")]);
     assert_eq!(quorum.last_seen, None, "the .next file does not come from a reconfiguration");
     let (_, _, quorum) = load("version=100000000", &[next("server.2=b:1:2\nserver.4=d:1:2\nversion=500000000")]);

@@ -222,8 +222,8 @@ fn unusable_tls_settings_are_rejected() {
     assert!(error(&[port, keys, trust, apart[0], apart[1]]).contains("none of the protocol versions"));
 }
 
-/// Requiring SASL without configuring any users does not prevent startup, as in Apache. The server then rejects every
-/// client, so it warns the operator.
+/// As in Apache, a server starts even if it requires SASL and has no users. It warns the operator that every client
+/// will be rejected.
 #[test]
 fn sasl_without_users_starts_with_a_warning() {
     let locked_out = |more: &[(&str, &str)]| {

@@ -56,9 +56,8 @@ fn shows_data(vote: &Vote, promised: Epoch) -> bool {
 /// Whether this vote shows that the ensemble has a history that was written under an elected leader. `promised` is the
 /// epoch that this server has accepted.
 ///
-/// A vote may carry an epoch but no transactions. If that epoch is at most `promised`, the vote does not show a
-/// history. It only shows that the first leader of a new ensemble failed before writing anything. An epoch later than
-/// `promised` does count as a history.
+/// A vote with an epoch but no transactions shows a history only if that epoch is later than `promised`. Otherwise it
+/// only shows that the first leader of a new ensemble failed before writing anything.
 fn has_history(vote: &Vote, promised: Epoch) -> bool {
     let is_begun = vote.peer_epoch > 0 && (vote.zxid > Zxid::ZERO || vote.peer_epoch > i64::from(promised.0));
     vote.zxid != LOST && (vote.zxid.epoch() > Epoch(0) || is_begun)
@@ -90,16 +89,16 @@ impl Election {
         self.pledge = None;
     }
 
-    /// Returns whether this server must restart its election after a configuration change. This concerns only a server
-    /// that cannot prove that its history is complete. Such a server must listen to the other votes first, but only if
-    /// it is a voter. So it restarts whenever it becomes a voter or stops being one.
+    /// Returns whether this server must restart its election after a configuration change. A server that cannot prove
+    /// that its history is complete must first listen to the other votes, but only while it is a voter. Such a server
+    /// therefore restarts the election when it becomes a voter or stops being one.
     ///
     /// `had_vote` tells whether this server was a voter before the change.
     pub(super) fn vote_may_have_changed(&mut self, had_vote: bool) -> bool {
         let has_changed = self.is_unproven && self.is_voter() != had_vote;
         if has_changed {
-            // Only a leader can change the configuration, so this ensemble is not new. Therefore pass `true` for
-            // `knows_of_data`.
+            // The configuration has changed, so the ensemble has had a leader and is not new. `knows_of_data` is
+            // therefore `true`.
             self.begin_to_listen(true);
         }
         has_changed
@@ -151,8 +150,8 @@ impl Election {
     pub(super) fn vote_if_ready(&mut self, now: Instant) {
         let Some(Listening { knows_of_data, has_heard_history, heard, vote_at }) = &self.listening else { return };
         let my_id = self.options.my_id;
-        // Ignore votes that name this server as leader, because they are outdated. This server has not voted since it
-        // started listening. So such votes rely on its earlier history, which it may have lost with its disk.
+        // Ignore votes that name this server as leader. This server has not voted since it started listening, so they
+        // must be based on its earlier history. It may have lost that history with its disk.
         let answers = || {
             heard
                 .iter()

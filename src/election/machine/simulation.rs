@@ -7,10 +7,10 @@
 //! As with TCP, the messages from one server to another always stay in order. Messages from different senders may
 //! overtake each other.
 //!
-//! The simulation uses a simplified model of ZAB. A leader returns to looking if it has no quorum of followers within
-//! [`PATIENCE_MS`]. A follower returns to looking if the server that it chose is not leading by then. A leader with a
-//! quorum establishes a new epoch, and its followers adopt its history and that epoch. As in ZAB, the leader rejects a
-//! follower with a newer history.
+//! The simulation uses a simplified model of ZAB. After an election, the leader has [`PATIENCE_MS`] to gather a quorum
+//! of followers, and each follower waits equally long for its chosen server to lead. A server that times out starts a
+//! new election. A leader with a quorum establishes a new epoch, and the followers adopt that epoch and the leader's
+//! history. As in ZAB, the leader rejects a follower with a newer history.
 //!
 //! The simulation checks three properties. First, an established leader's history is at least as new as any history
 //! that a quorum ever had. Second, the run ends with exactly one leader, which all other servers follow. Third, in a

@@ -239,8 +239,8 @@ fn a_vote_of_an_earlier_round_is_answered_but_not_counted() {
 }
 
 /// Two looking servers must not answer each other forever, even if they stay in different election rounds. A voter
-/// answers every looking server. But it moves to the sender's later round only if it knows the sender as a voter. So
-/// the two servers may never reach the same round, and each answer could provoke another.
+/// answers every looking non-voter, but never moves to the non-voter's round. If the non-voter is in a later round, it
+/// answers the voter's outdated vote. Each answer could then provoke another.
 #[test]
 fn two_looking_servers_do_not_answer_each_other_forever() {
     let four = plain(4, 0);
@@ -463,8 +463,8 @@ fn a_latecomer_joins_followers_of_different_rounds_1732_1805_1818() {
     election.handle(at(1), ServerId(2), &says(Following, 3, 5, 6));
     assert_eq!(outcome(&mut election), None);
 
-    // A server that runs an old release sends notifications without a format version. The election ignores their epoch,
-    // so the vote of server 2 now counts.
+    // An old release sends notifications without a format version. The election ignores the epoch in such a
+    // notification, so the vote of server 2 now counts.
     let old = Notification { version: 0, ..says(Following, 3, 5, 6) };
     election.handle(at(2), ServerId(2), &old);
     assert_eq!(outcome(&mut election), Some((3, Following)));
@@ -638,9 +638,9 @@ fn a_configuration_with_an_implausible_version_is_not_adopted_from_a_vote() {
     assert!(takes(0, version(2 + Epoch::LEAP_MAX)), "a new server may join any ensemble");
 }
 
-/// If a quorum reports the leader's epoch, the outcome of the election includes that epoch. A member needs it after a
-/// long absence, when the leader's epoch may be far above its own. The member accepts such a jump only if a quorum has
-/// reported the higher epoch.
+/// If a quorum reports the leader's epoch, the outcome of the election includes that epoch. After a long absence, a
+/// member's epoch may be far below the leader's. The member accepts such a jump only if a quorum has reported the
+/// leader's epoch.
 #[test]
 fn the_leaders_epoch_is_known_if_a_quorum_reports_it() {
     let reported = |votes: &[(i64, ServerState, i64, i32)]| {
@@ -735,9 +735,10 @@ fn both_configurations_decide_while_one_is_proposed() {
     assert!(is_decided(&mut election));
 }
 
-/// Starts the election on server `my_id`, in an ensemble that is growing from one member to two. Each server needs the
-/// other's vote. Server 2 is not a voter yet, so it learns of a candidate only from server 1's vote. Server 1 needs
-/// server 2's vote for a quorum of the proposed configuration.
+/// Starts the election on server `my_id`, in an ensemble that is growing from one member to two.
+///
+/// The two servers depend on each other. Server 1 needs server 2's vote for a quorum of the proposed configuration.
+/// Server 2 is not a voter in the committed configuration, so it has no candidate until it receives server 1's vote.
 fn growing(my_id: i64) -> Election {
     let (one, two) =
         ("server.1=h1:2888:3888\nversion=100000000", "server.1=h1:2888:3888\nserver.2=h2:2888:3888\nversion=100000002");
@@ -780,9 +781,9 @@ fn an_observer_counts_if_the_proposed_configuration_gives_it_a_vote() {
     assert_eq!(outcome(&mut election), Some((1, Leading)));
 }
 
-/// A joining server must adopt the first candidate that it hears of, even one from an earlier election round. Its own
-/// votes name no candidate until it does so, and Apache servers drop such votes. An Apache server in the earlier round
-/// would then never learn that a later round has begun.
+/// A joining server must adopt the first candidate that it hears of, even one from an earlier election round. Otherwise
+/// its votes name no candidate, and Apache servers drop such votes. An Apache server in the earlier round would then
+/// never learn that a later round has begun.
 #[test]
 fn a_joining_server_adopts_the_first_candidate_even_of_an_earlier_round() {
     let mut election = growing(2);

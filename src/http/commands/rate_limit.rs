@@ -12,9 +12,8 @@ use crate::admin::command::Command;
 use crate::http::exchange::Response;
 use crate::time::Instant;
 
-/// The rate limit of one command. It remembers when the last run started, and can tell whether that run is still in
-/// progress. For that, it shares an `Arc` with the run's [`Permit`]. The run has ended when the reference count is back
-/// to 1.
+/// The rate limit of one command. It holds the start time of the last run, and an `Arc` shared with that run's
+/// [`Permit`]. The run is in progress while the reference count is above 1.
 #[derive(Default)]
 pub(super) struct RateLimit(Mutex<Option<(Instant, Arc<()>)>>);
 

@@ -71,8 +71,8 @@ impl From<Unavailable> for Refusal {
     }
 }
 
-/// Fails if the command needs a leader and the member has none. As in Apache, a leader with `leaderServes=no` still
-/// runs the command.
+/// Fails if the command needs a leader and the member has none. As in Apache, the check passes even on a leader that
+/// accepts no clients (`leaderServes=no`).
 pub(super) fn check_serving(command: Command, observation: &Observation) -> Result<()> {
     if command.needs_serving() && observation.standing == Standing::Looking { Err(Refusal::NotServing) } else { Ok(()) }
 }

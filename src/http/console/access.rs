@@ -132,8 +132,8 @@ pub(super) fn admit(
         return Err(Failure::forbidden("CLIENT_PORT_UNREACHABLE", message));
     }
     let tls = options.client_tls.as_ref().filter(|_| peer.is_secure && ports.iter().any(|port| port.accepts_tls));
-    // The client's certificate grants an identity only if the client port would trust it too. So far, only the admin
-    // port has checked the certificate, and that port has its own trust store.
+    // The client's certificate grants an identity only if the client port would trust it too. The admin port has
+    // already checked the certificate, but against a separate trust store.
     let subject = peer.certificate_subject.as_ref();
     let subject = subject.filter(|_| !is_proxy && tls.is_some_and(|tls| tls.trusts(&peer.certificates)));
     if !ports.iter().any(|port| port.accepts_plaintext) {

@@ -10,8 +10,8 @@ use crate::rt::process;
 use crate::time::Instant;
 use crate::wire::acl::Id;
 
-/// Maximum number of logins. At the limit, each new login ends an old one. The console finds the address with the most
-/// logins, and ends that address's least recently used login.
+/// Maximum number of logins. At the limit, a new login replaces the least recently used one from the address that has
+/// the most logins.
 pub(super) const LOGINS_MAX: usize = 256;
 
 /// A login ends when it is not used for this long, and at the latest after [`AGE_MAX`].
@@ -19,8 +19,7 @@ pub(super) const IDLE_MAX: Duration = Duration::from_mins(30);
 const AGE_MAX: Duration = Duration::from_hours(12);
 
 /// An address may make this many login attempts at once, and then one per [`ATTEMPT_PERIOD`]. Successful attempts count
-/// too, because guessing a `digest` password never causes a failed login. That scheme accepts any password, and a wrong
-/// one only yields a different identity.
+/// too, because the `digest` scheme accepts any password. A wrong guess still logs in, but with a different identity.
 pub(super) const ATTEMPT_BURST: u32 = 10;
 pub(super) const ATTEMPT_PERIOD: Duration = Duration::from_secs(6);
 

@@ -74,9 +74,8 @@ async fn exchange(address: &HostPort, request: &str) -> Result<String, Miss> {
 /// Resolves a host name on a new thread. If the lookup used one of the runtime's few workers, a dead name server would
 /// block the health checks.
 ///
-/// The lookup deliberately has no timeout. After a timeout, its thread would keep running while the next probe started
-/// another thread. Instead, each member has only one probe at a time, and that probe waits for its lookup. So lookup
-/// threads cannot pile up.
+/// The lookup has no timeout, so that threads cannot pile up. Each member has only one probe at a time, and that probe
+/// waits for its lookup. With a timeout, the next probe could start a thread while the old thread was still running.
 async fn resolve(address: &HostPort) -> io::Result<Vec<SocketAddr>> {
     if let Ok(ip) = address.host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, address.port)]);

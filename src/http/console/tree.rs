@@ -149,7 +149,7 @@ impl<'a> Quota<'a> {
         Some(Self { path, count, bytes: usage(stats.bytes, limits.bytes, limits.byte_hard_limit) })
     }
 
-    /// How full the quota is: the highest ratio of usage to limit among its limits.
+    /// How full the quota is: usage divided by limit, for the node count or the bytes, whichever ratio is higher.
     fn fill(&self) -> f64 {
         let share =
             |usage: Usage| usage.hard.or(usage.soft).map_or(0.0, |limit| usage.used as f64 / limit.max(1) as f64);

@@ -7,7 +7,8 @@ use super::report::{Role, Space};
 use crate::ids::ServerId;
 use crate::quorum::{Membership, Quorums};
 
-/// A lag of more transactions than this is reported as a problem. A busy ensemble has thousands of proposals in flight.
+/// A member is reported as lagging if it is more than this many transactions behind the leader. The limit is high
+/// because a busy ensemble normally has thousands of proposals in flight.
 const LAG_MAX: u64 = 50_000;
 
 /// How urgent the state is.

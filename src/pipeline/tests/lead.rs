@@ -126,8 +126,8 @@ fn learners_choose_the_ids_of_their_sessions() {
 /// The placeholder `MOVED` must never become a session's owner. The owner is notified when the session ends, so it must
 /// be a real connection.
 ///
-/// The leader sets the owner of a queued request to `MOVED` when the request's session moves to another server. In this
-/// test, that request is a second `createSession` for an existing session. The session must keep its real owner.
+/// When a session moves to another server, the leader marks its queued requests with the owner `MOVED`. This test sends
+/// a second `createSession` for an existing session, marked in that way. The session must keep its real owner.
 #[test]
 fn a_moved_session_always_has_a_connection() {
     let mut bench = led(Options::default());
@@ -224,7 +224,8 @@ fn lose_and_lead_again(seed: u64) -> (usize, usize) {
     let mut dice = Dice::of_seed(seed);
     let mut bench = led(Options { extended_types: true, ..Options::default() });
     bench.authenticate("bob:secret");
-    // This follower applies each record once it is committed. After a rollback it applies all remaining records.
+    // This follower applies each record once it is committed. When the leader rolls back, the follower also applies the
+    // uncommitted records that the leader keeps.
     let mut follower = Bench::with(bench.pipeline.options().clone()).pipeline;
     follower.join(MemberOptions::default());
     let (mut epoch, mut rewinds, mut undone) = (1, 0, 0);
@@ -431,7 +432,8 @@ fn the_record_length_bound_covers_expanded_auth_acl_entries() {
     let mut bodies = [(OpCode::CREATE, Vec::new()), (OpCode::MULTI, Vec::new())];
     request.encode(OpCode::CREATE, &mut bodies[0].1);
     encode_multi(&ops, &mut bodies[1].1);
-    // If a client has many identities, the `auth` entries are merged, so that each identity is stored only once.
+    // Test with 12 identities, then with 400. With 400, the `auth` entries are merged, so each identity is stored only
+    // once.
     for (users, len_min) in [(0..12, 5_000), (12..400, 15_000)] {
         for user in users {
             bench.authenticate(&format!("user-{user}:secret"));

@@ -9,8 +9,8 @@ const MONO: Instant = Instant(0);
 const LINK: Owner = Owner::learner(3);
 const SECRET: Secret = [5; 16];
 
-/// Creates a test bench and then enables session keys. The bench already has one session at that point, which was
-/// created without a key.
+/// Creates a test bench that uses session keys. Its initial session is opened before the keys are enabled, and so does
+/// not use them.
 fn keyed() -> Bench {
     let mut bench = Bench::new();
     bench.pipeline.use_session_keys(SECRET);
@@ -106,9 +106,8 @@ fn members_use_the_leaders_key_and_withdraw_it_together() {
     }
 
     let (_, record) = logged(&mut leader, |pipeline, sink| pipeline.withdraw_key(NOW, sink));
-    // The record says that the leader has stopped using the key for session passwords. It ends with a copy of that key,
-    // which an Apache leader would drop when it forwards the record. To imitate that, `late` receives a truncated
-    // record.
+    // The record withdraws the session key and ends with a copy of it. An Apache leader would forward the record
+    // without that copy. To imitate this, give `late` a truncated record.
     let mut late = member(3, SECRET);
     assert!(!follow(&mut late, &record[..36]), "this member never had the key");
     assert!(follow(&mut learner, &record));
@@ -119,8 +118,8 @@ fn members_use_the_leaders_key_and_withdraw_it_together() {
         assert!(bench.pipeline.is_password_of(session, &told));
     }
 
-    // A key that is activated later protects only new sessions. The old session still accepts both its original
-    // password and the one that Apache would compute.
+    // When the leader brings a key into use again, the key protects only new sessions. The old session still accepts
+    // both its original password and the one that Apache would compute.
     logged(&mut leader, |pipeline, sink| pipeline.bring_key_into_use(NOW, sink));
     assert!(
         leader.pipeline.is_password_of(session, &told) && leader.pipeline.is_password_of(session, &apaches(session))

@@ -8,8 +8,8 @@ use crate::replica::message::{Connect, ConnectionId, ToShard};
 use crate::session::{Owner, SessionError};
 use crate::time::Instant;
 
-/// Closes the connection if its client has seen a later zxid than this server has published. That client would read
-/// older state here. Returns whether the connection was closed.
+/// Closes the connection if its client has seen a later zxid than this server has published. Otherwise the client could
+/// read older state than it has already seen. Returns whether the connection was closed.
 ///
 /// `epoch_start` is the first zxid of the current epoch. A client whose last seen zxid is at most `epoch_start` is
 /// always accepted. Such a client has seen only writes of earlier epochs, and this server has all of those writes.
@@ -50,11 +50,10 @@ pub(crate) fn reply_reopened(core: &mut Core, connection: ConnectionId, session:
 }
 
 /// Notes that a client is active, which keeps its session alive. If the session has ended or moved, this function
-/// closes the connection. Otherwise the client would stay connected, and would believe that it still owns the session's
-/// ephemerals.
+/// closes the connection. A client that stayed connected would believe that it still owns the session's ephemerals.
 ///
-/// The connection of an ended session stays open if `stays_open` returns true. The caller uses this, for example, while
-/// the client's `closeSession` is unanswered.
+/// As an exception, the connection of an ended session stays open if `stays_open` returns true, for example while the
+/// client's `closeSession` is unanswered.
 pub(crate) fn touch(
     core: &mut Core,
     connection: ConnectionId,

@@ -4,8 +4,8 @@
 pub(crate) const SESSION_RESERVE_BYTES: u64 = 4 << 20;
 
 /// The space in bytes that the log must guarantee in addition to the longest allowed record, whatever the segment size.
-/// This extra space equals the reserve for sessions, because ordinary writes may not use that reserve. Without the
-/// extra space, the longest record might never fit, and would block all later records.
+/// It equals `SESSION_RESERVE_BYTES`, because ordinary writes cannot use that reserve. Without this extra space, the
+/// longest record might never fit, and would block all later records.
 pub const LOG_ROOM_BESIDES_BYTES: u64 = SESSION_RESERVE_BYTES;
 
 /// Tracks how much of the log's guaranteed space is still free, as the difference of two running totals in bytes.

@@ -44,8 +44,8 @@ impl Schedule {
         now >= self.expires_from
     }
 
-    /// Returns `None` unless a check for removable container znodes is due. If one is due, starts the next check
-    /// interval and returns the maximum number of znodes to remove.
+    /// If a check for removable container znodes is due, starts the next check interval and returns the maximum number
+    /// of znodes to remove. Otherwise returns `None`.
     pub(crate) fn claim_container_check(&mut self, now: Instant) -> Option<usize> {
         if now.since(self.containers_checked).as_millis() < u128::from(self.container_interval_ms) {
             return None;

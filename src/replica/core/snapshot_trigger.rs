@@ -8,9 +8,9 @@
 
 /// The limit for log growth between two snapshots, as a multiple of the last snapshot's size.
 const LOG_PER_SNAPSHOT: u64 = 2;
-/// The minimum for the limit that is computed from `LOG_PER_SNAPSHOT`, in bytes. Without this minimum, a small tree
-/// would get a very low limit, and the server would write snapshots very often. A snapshot can become due after only
-/// half this many bytes, because the actual threshold is random.
+/// The lower bound, in bytes, for the limit that is computed from `LOG_PER_SNAPSHOT`. Without it, the server would
+/// write snapshots of a small tree very often. The actual threshold is a random value between half the limit and the
+/// full limit, so it can be below this bound.
 const LOG_BYTES_MIN: u64 = 256 << 20;
 
 /// Decides when a snapshot is due, based on the number of transactions and bytes logged since the last snapshot.

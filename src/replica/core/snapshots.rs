@@ -42,8 +42,7 @@ impl Snapshots {
         is_due
     }
 
-    /// Call this when the tree version chosen for the snapshot is committed. The snapshot then waits until the local
-    /// log is durable up to that version.
+    /// Holds the snapshot until the local log is durable up to `version`. Call this when `version` has been committed.
     pub(super) fn await_log(&mut self, version: Version, sessions: SessionList) {
         self.waiting = Some((version, sessions));
     }
@@ -63,8 +62,7 @@ impl Snapshots {
     }
 
     /// Cancels a snapshot that was requested but is not being written yet, and makes the next snapshot due at once.
-    /// `is_running` is set as soon as a snapshot is requested. If the snapshot never started, that flag would stay set
-    /// and block all later snapshots.
+    /// Also clears `is_running`, which the request has set and which would otherwise block all later snapshots.
     ///
     /// An unstarted snapshot waits first for its batch to commit, and then for the log to become durable. This struct
     /// sees only the second stage, in `waiting`. So the caller must set `is_uncommitted` if a snapshot is still in the

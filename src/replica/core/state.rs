@@ -299,8 +299,8 @@ impl Core {
         }
     }
 
-    /// Allows the committed batches that contain the response to a reconfiguration to be published. Such batches must
-    /// wait until the new configuration is saved, so call this function after the save. Returns whether any batch was
+    /// Releases the committed batches that contain a `reconfig` response, so that they can be published. Such batches
+    /// must wait until the new configuration is saved, so call this after the save. Returns whether any batch was
     /// waiting.
     pub(crate) fn release_configuration(&mut self) -> bool {
         self.queue.release_configuration()

@@ -26,9 +26,9 @@ pub(super) fn discard_command(folders: &[PathBuf]) -> String {
     moves.collect::<Vec<_>>().join(" && ")
 }
 
-/// Builds a shell command that recovers this member's old data after the leader's snapshot has replaced it. The old
-/// files are kept as `*.replaced`, and the command copies them to a new folder. Returns a path and the command. To use
-/// the copies, the operator sets `dataDir` to that path.
+/// Builds a shell command that recovers this member's old data after the leader's snapshot has replaced that data. The
+/// command copies the old files, kept as `*.replaced`, to a new folder. Returns the `dataDir` value for using the
+/// copies, and the command.
 fn restore_command(folders: &[PathBuf]) -> Option<(PathBuf, String)> {
     let first = folders.first()?;
     let data_dir = first.parent()?.join("restored");

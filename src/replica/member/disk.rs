@@ -16,8 +16,8 @@ pub(crate) struct Disk {
     /// The pending operations in request order. Each is stored with the `role_number` at the time of its request.
     pending: VecDeque<(Work, u64)>,
     /// Identifies the member's current role, and increases whenever an election ends. A disk operation may complete
-    /// after the role that requested it has ended. This number keeps the new role from mistaking that result for its
-    /// own.
+    /// after the role that requested it has ended. The number shows whether a result belongs to the current role or to
+    /// an earlier one.
     role_number: u64,
     /// Learners still need the log records that follow this zxid. The log core has been asked to keep those records.
     log_kept: Option<Zxid>,
@@ -33,8 +33,8 @@ enum Work {
 /// Whether a completed disk operation was requested in the member's latest role or in an earlier one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Requester {
-    /// The member requested the operation after the end of the most recent election. If the member is now leading or
-    /// following, it therefore requested the operation in that same role.
+    /// The member requested the operation after the most recent election ended. If the member is leading or following,
+    /// the operation therefore belongs to its current role.
     LatestRole,
     EarlierRole,
 }

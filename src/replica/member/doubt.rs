@@ -1,5 +1,5 @@
-//! Handles a member that may have lost acknowledged writes. The suspicion arises when the member has no data. Joining
-//! the ensemble does not end the suspicion: the member must first catch up fully with the leader.
+//! Handles a member that may have lost acknowledged writes. A member is suspected of such a loss if it has no data. It
+//! remains suspect even after it joins the ensemble, until it has fully caught up with the leader.
 //!
 //! A member without data may be new, or may have lost its disk. It therefore collects the other servers' votes before
 //! it votes itself ([`Election::listen`](crate::election::Election::listen)). If those votes show that the ensemble has
@@ -62,9 +62,9 @@ pub(super) fn update_mark_after_election(cx: &mut Context<'_>, outcome: &Outcome
     }
 }
 
-/// Saves the in-doubt mark when this member has no data and learns that the ensemble has some. The mark makes the
-/// member remember this after a restart. Suppose that it restarted without the mark while all members with data were
-/// down. It could then elect another empty member as leader (seed 101098 of the simulator).
+/// Saves the in-doubt mark when this member has no data and learns that the ensemble has some. Without the mark, a
+/// restarted member would no longer know that the ensemble has data. If all members with data were down, it could then
+/// elect another empty member as leader (seed 101098 of the simulator).
 pub(super) fn mark_if_others_have_history(cx: &mut Context<'_>) {
     if cx.election.has_heard_history() && !cx.disk.epochs_to_be().in_doubt {
         save_mark(cx, true);

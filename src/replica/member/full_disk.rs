@@ -1,8 +1,9 @@
 //! Decides when a member with a full disk steps down as leader or sits out elections, so that a member with free space
 //! can be elected.
 //!
-//! No timeout would remove such a leader. It stops proposing writes, but it still serves reads, sends pings and keeps
-//! sessions alive. So it has to step down by itself. It does so only if its followers can form a quorum without it.
+//! A leader with a full disk has to step down by itself. It stops proposing writes, but it still serves reads, sends
+//! pings and keeps sessions alive, so no timeout would remove it. It steps down only if its followers can form a quorum
+//! without it.
 //!
 //! A voter with a full disk *abstains* (sits out elections) for a while after it stops leading or following. Otherwise
 //! it would often win the election, because it has the newest history or the highest id. It could also help to elect a
@@ -24,9 +25,9 @@ const PATIENCE_TICKS_MAX: u32 = 512;
 /// to elect a leader. It is also short enough to delay them only briefly if they need this member's vote. Each further
 /// abstention is twice as long, until the member serves clients again.
 ///
-/// The doubling stops at twice `initLimit`. A member abstains so that it does not help to elect a leader that it then
-/// cannot join. Such a leader would wait for the member for at most twice `initLimit`. A longer abstention could
-/// therefore delay the ensemble more than voting would.
+/// The doubling stops at twice `initLimit`. Without an abstention, the member could help to elect a leader and then
+/// fail to join it. That would stall the ensemble for at most twice `initLimit`, so a longer abstention could cost more
+/// time than it saves.
 const ABSTENTION_TICKS: u32 = 2;
 /// Minimum time to sit out an election, as a multiple of `finalizeWait`. Without this minimum, a short `tickTime` would
 /// let the member return while the election is still running. The member would then win if it has the highest id (seed
@@ -61,10 +62,9 @@ impl FullDisk {
             self.since.get_or_insert(now);
         } else if self.since.take().is_some() {
             self.step_downs = 0;
-            // The log has space again. If the server abstains only because its log was full, it may now rejoin
-            // elections. An abstention for any other reason must run to its end, because the reported free space may be
-            // wrong. For example, a log can report too much space when it is reopened after a failed snapshot
-            // installation (seed 875896 of the simulator).
+            // The log reports free space again. This ends an abstention only if a full log was its sole reason. Any
+            // other abstention runs to its end, because the report may be wrong. For example, a log can report too much
+            // space when it is reopened after a failed snapshot installation (seed 875896 of the simulator).
             if std::mem::take(&mut self.is_for_log) {
                 self.abstains_until = None;
             }

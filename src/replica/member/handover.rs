@@ -13,9 +13,8 @@ pub(crate) struct Handover {
     /// Whether this server requests a snapshot the next time it tries to follow a leader. The flag is set when the
     /// leader's records do not match the local history.
     wants_snapshot: bool,
-    /// The highest epoch that a member has accepted from another leader, as far as this server learned while leading.
-    /// That member cannot join a leader with a lower epoch. So the next time this server leads, it must choose an epoch
-    /// above this value.
+    /// The highest epoch that a member is known to have accepted from another leader. This server learns of such epochs
+    /// while it leads. The next time it leads, it must choose a higher epoch, so that the member can join.
     promised_beyond: Epoch,
     /// The winner of the last election, if this member voted for it.
     voted_for: Option<ServerId>,

@@ -47,9 +47,9 @@ impl Lease {
 
     /// Stores the lease that the current role has confirmed. Called at the end of each turn.
     ///
-    /// The lease is not extended while committed transactions are held back from the shards, which `is_held_back`
-    /// reports. Transactions are held back while a configuration is being saved. Some of them may close sessions, and
-    /// the shards do not know that yet. A longer lease would let the shards keep serving those closed sessions.
+    /// While a configuration is being saved, committed transactions are held back from the shards (`is_held_back`).
+    /// Some of these transactions may close sessions. The lease is not extended during that time, or the shards could
+    /// keep serving the closed sessions.
     pub(super) fn update(&mut self, confirmed: Option<Instant>, is_held_back: impl FnOnce() -> bool) {
         let confirmed = confirmed.unwrap_or(Instant(0));
         if confirmed <= self.until || !is_held_back() {
@@ -60,12 +60,12 @@ impl Lease {
         }
     }
 
-    /// Returns whether the leader is in a gap, which is a period without a lease. The leader must not expire sessions
-    /// during a gap, so it calls this function at each tick. The first call after a gap has ended returns
-    /// [`Gap::Closed`].
+    /// Tracks gaps, which are periods without a lease. The leader calls this function at each tick, because it must not
+    /// expire sessions during a gap. Returns `Gap::Open` during a gap, and [`Gap::Closed`] on the first call after the
+    /// gap has ended.
     ///
-    /// Once a gap has lasted longer than `syncLimit` ticks, it is no longer reported as open. The leader then expires
-    /// sessions again. Otherwise, a quorum that is always too slow to renew the lease would keep dead sessions alive
+    /// If a gap lasts longer than `syncLimit` ticks, this function returns `Gap::None`, and the leader expires sessions
+    /// again. Without this limit, a quorum that is always too slow to renew the lease would keep dead sessions alive
     /// forever.
     pub(super) fn track_gap(&mut self, now: Instant, options: &MemberOptions) -> Gap {
         if now <= self.until {
@@ -78,8 +78,8 @@ impl Lease {
         if is_open { Gap::Open } else { Gap::None }
     }
 
-    /// Logs one warning each time the lease expires. Without it, the operator could not tell why the clients of a
-    /// lagging member get no responses.
+    /// Logs one warning each time the lease expires. The warning tells the operator why the clients of a lagging member
+    /// get no responses.
     pub(super) fn log_if_expired(&mut self, now: Instant) {
         let has_expired = Instant(0) < self.until && self.until < now;
         if !std::mem::replace(&mut self.has_logged_expiry, has_expired) && has_expired {

@@ -38,8 +38,9 @@ pub struct EnsembleOptions {
     pub local_session_upgrading: bool,
     /// `zoo.quorum.acceptUnknown`: whether the leader accepts and trusts servers that are outside the configuration.
     ///
-    /// If this is false, such servers can follow only when `reconfigEnabled` is set, so that a reconfiguration can add
-    /// them. The leader then does not trust what they report about their clients.
+    /// If this is false, the leader rejects such servers unless `reconfigEnabled` is set. In that case they may follow,
+    /// because a new server must follow before a reconfiguration can add it. The leader still does not trust what they
+    /// report about their clients.
     pub accept_unknown: bool,
     /// Limits on how many committed transactions the server keeps in memory. A leader uses these transactions to
     /// synchronize learners that reconnect.
@@ -77,8 +78,8 @@ impl EnsembleOptions {
     }
 }
 
-/// The view of [`EnsembleOptions`] that a running member has. It offers only the values that never change. So nobody
-/// can mistake the configuration from the startup for the current one.
+/// The [`EnsembleOptions`] of a running member. Only the values that never change are accessible, so that no caller
+/// mistakes the startup configuration for the current one.
 pub(crate) struct MemberOptions {
     options: EnsembleOptions,
     seed: u64,

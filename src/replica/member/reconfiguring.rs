@@ -33,8 +33,8 @@ pub(super) fn is_same_leader(leader: ServerId, before: &Membership, after: &Memb
 /// This function also carries out a pending step-down, but never in the same call in which it answers a client.
 /// Stepping down closes all connections, so the response would be lost.
 ///
-/// `leaves` holds the pending step-down, if there is one. Normally the function takes it and returns it as an `Err`.
-/// After answering a client, the function keeps it in `leaves` for a later turn.
+/// `leaves` holds the pending step-down, if there is one. A call that answers a client keeps the step-down there for a
+/// later turn. Any other call takes the step-down and returns it as an `Err`.
 pub(super) fn answer_or_leave(cx: &mut Context<'_>, leaves: &mut Option<StepDown>) -> Step {
     let is_answered = cx.core.release_configuration();
     cx.publish_ready();
@@ -55,9 +55,8 @@ pub(super) fn write_config_znode(cx: &mut Context<'_>) {
 /// Reconciles the znode `/zookeeper/config` with this server's configuration files. Call this after the tree has been
 /// loaded or replaced.
 ///
-/// The znode may hold a newer configuration than the files. This function does not activate that configuration, but
-/// only records it as proposed ("last seen"). When the function returns, the znode always holds the active
-/// configuration, for clients to read.
+/// If the znode holds a newer configuration than the files, this function records it as proposed ("last seen") but does
+/// not activate it. In all cases, the function sets the znode to the active configuration, for clients to read.
 pub(super) fn reconcile_with_data(cx: &mut Context<'_>, source: DataSource) {
     let newer = newer_in_data(cx, source);
     write_config_znode(cx);

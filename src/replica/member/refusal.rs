@@ -1,5 +1,5 @@
-//! Decides how long a member waits before it looks for a leader again, after it refused to follow one to protect its
-//! own data. `following/refusing.rs` explains when a member refuses a leader.
+//! A member may refuse a leader to protect its own data (see `following/refusing.rs`). This module decides how long the
+//! member then waits before it looks for a leader again.
 
 use std::time::Duration;
 

@@ -42,10 +42,9 @@ pub(super) fn take_truncated(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded) 
 
 /// Replaces the in-memory state, and returns the tree version to save as a snapshot.
 ///
-/// The snapshot must keep `/zookeeper/config` as it is in `state`, because that znode may be newer than the active
-/// configuration. A server that cannot save its configuration files recovers the configuration from the snapshot on
-/// restart. So this function creates the tree version first. Only then does it overwrite the znode with the active
-/// configuration.
+/// This function creates the tree version before it overwrites `/zookeeper/config` with the active configuration. The
+/// znode in `state` may hold a newer configuration, which the snapshot must keep. A server that cannot save its
+/// configuration files recovers the configuration from the snapshot on restart.
 fn replace_state(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded, source: DataSource) -> Version {
     let now = cx.now();
     cx.core.pipeline_mut().install(state.tree, state.sessions, zxid, now);

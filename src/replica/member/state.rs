@@ -191,8 +191,8 @@ impl Member {
     /// Makes a learner leave the ensemble when it is out of memory. A learner cannot reject committed writes, so
     /// leaving is the only way to stop its tree from growing.
     ///
-    /// The learner rejoins after a pause, because staying away would not free any memory. Memory is freed only when
-    /// znodes are deleted, and those deletions arrive as transactions from the leader.
+    /// The learner rejoins after a pause, because it can free memory only by deleting znodes, and deletions arrive as
+    /// transactions from the leader.
     ///
     /// A learner that is still synchronizing with the leader does not leave. It may be receiving a snapshot, and
     /// installing that snapshot frees the memory of its old state.
@@ -262,8 +262,8 @@ impl Member {
     }
 }
 
-/// Methods that query the member's state. If [`Replica`](crate::replica::Replica) exposes one of these methods, see
-/// `Replica` for its documentation.
+/// Methods that query the member's state. Those that [`Replica`](crate::replica::Replica) also exposes are documented
+/// there.
 impl Member {
     pub(super) fn leading(&self) -> Option<&Leading> {
         if let Role::Leading(leading) = &self.role { Some(leading) } else { None }

@@ -428,9 +428,8 @@ impl World {
         assert_eq!(self.standings()[1], Standing::Leading);
     }
 
-    /// Leaves only servers 2 and 3 running, and makes every log truncation fail from now on. First, all servers except
-    /// server 2 stop, so server 2 loses its quorum and steps down. Then server 3 comes back. Server 2 is elected again,
-    /// and server 3 follows it.
+    /// Makes every log truncation fail from now on. Then stops all servers except server 2, which loses its quorum and
+    /// steps down. Finally brings back server 3, which follows the re-elected server 2.
     fn leave_two(&mut self) {
         self.logs_begin_late = true;
         self.up = BTreeSet::from([2]);
@@ -648,8 +647,8 @@ fn zookeeper_1277_session_expiry_continues_in_the_next_epoch_after_zxid_exhausti
     }
 }
 
-/// An observer sends no acknowledgments, so the leader does not drop it when its disk is full. The observer must limit
-/// its own backlog.
+/// An observer sends no acknowledgments, so the leader does not notice when the observer's disk is full. The observer
+/// must therefore limit its own backlog.
 #[test]
 fn an_observer_with_a_full_disk_disconnects_before_its_backlog_grows_too_large() {
     let mut world = World::with_epochs_of("observer", u32::MAX);
@@ -897,8 +896,8 @@ fn zookeeper_2845_a_former_leader_drops_its_uncommitted_proposal_when_it_follows
 /// A server needs a snapshot if the leader orders a truncation to a point before the start of its log. To get one, the
 /// server *hides its history*: it does not tell the leader its last zxid.
 ///
-/// The server must show its history again when it connects to a later leader. While it hides the history, it does not
-/// count towards a new leader's quorum. With only two of three servers left, no leader would then ever get a quorum
+/// A server that hides its history does not count towards a new leader's quorum. So it must show its history again when
+/// it connects to a later leader. Otherwise, with only two of three servers left, no leader would ever get a quorum
 /// (seed 452268 of the simulator).
 #[test]
 fn a_snapshot_replaces_an_untruncatable_log_with_only_two_servers_left() {

@@ -40,9 +40,8 @@ pub(super) fn take_role(role: &mut Role, cx: &mut Context<'_>, outcome: &Outcome
     cx.disk.begin_role();
     doubt::update_mark_after_election(cx, outcome);
     cx.handover.note_outcome(outcome, cx.options.my_id());
-    // A member that has refused to follow a leader must not help any leader to establish a new epoch. A learner that
-    // requests a snapshot does not count towards the quorum for a new epoch. So such a member always requests a
-    // snapshot.
+    // A member that has refused to follow a leader must not help any leader to establish a new epoch. Such a member
+    // therefore always requests a snapshot, which excludes it from the quorum for a new epoch.
     let want_snapshot = cx.handover.take_snapshot_request() || cx.refusal.has_refused();
     let (options, zxid) = (zab_options(cx, outcome, want_snapshot), cx.core.log_end());
     role.enter(if outcome.role == ServerState::Leading {
@@ -63,8 +62,8 @@ fn zab_options(cx: &Context<'_>, outcome: &Outcome, want_snapshot: bool) -> zab:
     options.strangers = cx.strangers();
     let epochs = cx.disk.epochs();
     options.history = epochs.history;
-    // A restored member has currentEpoch 0 until it joins a leader. A member that loses records can also return to
-    // currentEpoch 0. Such a member has data and is in doubt.
+    // A restored member has currentEpoch 0 until it joins a leader. But a member can also return to currentEpoch 0 by
+    // losing records. That second case is recognizable: the member is in doubt although it has data.
     let has_lost_records = epochs.in_doubt && cx.core.log_end() > Zxid::ZERO;
     options.is_newly_restored = epochs.history.is_restored() && epochs.current == Epoch(0) && !has_lost_records;
     options.want_snapshot = want_snapshot;
@@ -95,8 +94,8 @@ pub(super) fn step_down(role: &mut Role, cx: &mut Context<'_>, decision: StepDow
     if had_clients {
         cx.core.announce(Standing::Looking);
     }
-    // A voter with a full disk sits out the next election. Skip this if the next leader is already designated, because
-    // no election takes place then.
+    // A voter with a full disk sits out the next election. If the next leader is already designated, there is no
+    // election to sit out.
     let would_vote =
         cx.configurations.active().is_participant(cx.options.my_id()) && cx.handover.designated().is_none();
     if would_vote && cx.full_disk.abstain_if_log_is_full(cx.now(), cx.options) {

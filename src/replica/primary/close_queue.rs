@@ -27,8 +27,8 @@ pub(crate) struct Endings {
     askers: BTreeMap<SessionId, VecDeque<Asker>>,
     /// The zxid of the newest transaction that was created to close a session.
     last: Zxid,
-    /// The number of ephemerals deleted since the zxid `spent_after` by close requests that bypassed this queue. The
-    /// method `spend` uses this count to decide whether another request may bypass the queue.
+    /// The number of ephemerals deleted by close requests that bypassed this queue. Only transactions after the zxid
+    /// `spent_after` count. The method `spend` uses this number to decide whether another request may bypass the queue.
     spent: usize,
     spent_after: Zxid,
     /// The cutoff time for session expiry. The server closes the sessions that had timed out by this time, one after
@@ -64,8 +64,8 @@ impl Endings {
     /// Returns whether a session may bypass the queue and close at once. `ephemerals` is the number of its ephemeral
     /// znodes.
     ///
-    /// Sessions that bypass the queue are counted in groups. `spent` is the number of ephemerals in the current group,
-    /// and `budget` is the limit for that number. A new group starts once clients can see that the current group's
+    /// Sessions that bypass the queue in quick succession form a group, and share a limit of `budget` ephemerals.
+    /// `self.spent` is how much of it the group has used. A new group starts once clients can see that the group's
     /// first session has closed.
     ///
     /// The first session of a group may always bypass the queue, and so may a session without ephemerals. Any other

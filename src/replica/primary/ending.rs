@@ -8,9 +8,9 @@
 //! delay other sessions.
 //!
 //! A `closeSession` request normally bypasses the queue if the session can be closed in one turn. To limit bursts of
-//! deletions, all requests that bypass the queue share one budget. Together, they may delete only as many ephemerals as
-//! one turn may. A request that would exceed the budget is queued. The budget is reset once the first of these
-//! requests' transactions is published.
+//! deletions, these requests share one budget: together, they may delete only as many ephemerals as one turn may. A
+//! request that would exceed the budget is queued. The budget is reset once the first transaction that used it is
+//! published.
 
 use super::close_queue::Asker;
 use super::{Primary, has_room_for_session, transact_unanswered};
@@ -37,9 +37,9 @@ pub(super) fn expire_sessions<P: Primary>(primary: &mut P, core: &mut Core) -> R
 ///
 /// A request is queued if closing its session takes several transactions.
 ///
-/// Other requests normally run at once, but they share a budget that limits bursts of deletions. Together, the recent
-/// requests may delete only as many ephemerals as fit in one transaction. A request that would exceed this budget is
-/// queued too.
+/// A request that needs only one transaction normally runs at once. To limit bursts of deletions, such requests share a
+/// budget: together they may delete only as many ephemerals as fit in one transaction. A request that would exceed the
+/// budget is queued too. The module documentation says when the budget is reset.
 pub(crate) fn defer_end(primary: &mut impl Primary, core: &mut Core, session: SessionId, asker: Asker) -> bool {
     let pipeline = core.pipeline();
     let is_known = pipeline.sessions().timeout_ms(session).is_some();

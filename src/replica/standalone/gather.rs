@@ -31,8 +31,8 @@ const HOLD_MAX: Duration = Duration::from_micros(500);
 /// throughput. In measurements, the delay did not change throughput with 8 clients, but lowered it by 10% with 100
 /// clients.
 const RECORDS_MAX: u64 = 16;
-/// The upper limit of the backoff, in batches. The replica backs off when it has delayed a batch and the expected
-/// writes did not arrive. It then writes a number of batches without any delay. That number is the backoff.
+/// The maximum backoff, in batches. If the replica delays a batch and the expected writes do not arrive, it backs off:
+/// it writes the next batches without any delay.
 const SKIP_MAX: u32 = 512;
 /// The backoff is halved after this many successful holds in a row. A hold is the delay of one batch, and it succeeds
 /// if the expected writes arrive in time.
@@ -54,8 +54,8 @@ pub(super) struct Gathering {
     hold: Option<Hold>,
     /// The number of upcoming batches that will not be delayed.
     skip: u32,
-    /// The number of batches to leave undelayed after the next failed delay. A delay fails if the expected writes do
-    /// not arrive in time. This value is then copied to `skip`.
+    /// The value that `skip` gets when the next delay fails. A delay fails if the expected writes do not arrive in
+    /// time.
     skip_next: u32,
     /// Counts consecutive successful delays. A delay succeeds if the expected writes arrive before it times out. When
     /// the count reaches `TRUE_IN_A_ROW`, `skip_next` is halved and the count restarts at zero.
@@ -168,8 +168,8 @@ mod tests {
         }
     }
 
-    /// Delaying batches must cost little throughput, however fast or slow the clients are. The replica delays a batch
-    /// to wait for more writes, and the delay is wasted if those writes arrive too late.
+    /// Delaying batches must not lower throughput much, however fast or slow the clients are. The risk is that the
+    /// replica delays a batch for writes that arrive too late.
     #[test]
     fn holding_batches_costs_little_throughput_for_any_client_timing() {
         let end = Instant(2_000_000);

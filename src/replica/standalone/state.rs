@@ -70,9 +70,8 @@ impl Standalone {
                     return;
                 }
                 if connect.session != SessionId::NONE && connect.password.is_some() {
-                    // The tree may have an active key for session passwords, although this server cannot use keys. The
-                    // password check would then ignore a key that the tree shows as active. To keep the two consistent,
-                    // deactivate the key before the check.
+                    // If session password keys are disabled on this server, the password check ignores a key that is
+                    // still active in the tree. Deactivate that key first, so that the tree and the check agree.
                     let Ok(()) = self.update_key(core);
                 }
                 primary::handle_connect(self, core, connect);
@@ -84,8 +83,8 @@ impl Standalone {
     }
 
     pub(crate) fn touch(&self, core: &mut Core, connection: ConnectionId, session: SessionId, at: Instant) {
-        // The session may be closing. If this connection still waits for its `closeSession` response, keep the
-        // connection open. That response may be waiting for the disk.
+        // The session may be closing, and the `closeSession` response may still be waiting for the disk. Keep the
+        // connection open while it waits for that response.
         clients::touch(core, connection, session, at, || self.endings.owes(session, connection));
     }
 
@@ -137,8 +136,8 @@ impl Primary for Standalone {
     }
 
     fn update_key(&mut self, core: &mut Core) -> Result<(), Infallible> {
-        // The tree may still hold an active key for session passwords, although this server can no longer use keys. In
-        // that case, deactivate ("withdraw") the key. Otherwise the server could start using it again after a restart.
+        // If session password keys are now disabled on this server, withdraw a key that is still active in the tree.
+        // Otherwise the server could start using that key again after a restart.
         if core.pipeline().key_use() == KeyUse::Unable && core.pipeline().view().uses_session_key() {
             primary::change_key(self, core, KeyPlan::Withdraw)?;
         }

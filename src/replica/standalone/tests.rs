@@ -46,7 +46,7 @@ fn at(secs: u64) -> Now {
     Now { instant: Instant::default() + Duration::from_secs(secs), wall: WallTime(1_700_000_000_000) }
 }
 
-/// Makes all pending records durable, and returns the messages to the shard.
+/// Makes all pending records durable. Returns the messages that the replica sent to the shard.
 fn run(replica: &mut Replica, now: Now) -> Vec<ToShard> {
     let mut told = Vec::new();
     replica.settle(now);
@@ -269,7 +269,8 @@ fn with_ephemerals(count: usize) -> (Replica, Log, SessionId) {
     (replica, log, session)
 }
 
-/// A closeSession record contains the paths of the ephemerals. It must not be given to a log that has no space for it.
+/// A closeSession record can be large, because it lists the paths of the session's ephemerals. The replica must not
+/// append the record until the log has space for all of it.
 #[test]
 fn closing_a_session_with_many_ephemerals_waits_for_log_space_for_the_whole_record() {
     let (mut replica, mut log, session) = with_ephemerals(1000);
@@ -360,9 +361,9 @@ fn writes_of_any_length_never_exceed_the_granted_log_space() {
     assert!(left_min < 4096, "at least {left_min} bytes were left over each time");
 }
 
-/// The log counts as exhausted only when a write no longer fits into the current segment. A disk may have too little
-/// space for another segment, for example only 90 MB. The server must then still accept the writes that fit into the
-/// current one.
+/// The server must accept the writes that fit into the current segment, even if the disk has no space for another
+/// segment. For example, the disk may have only 90 MB free. The log counts as exhausted only when a write no longer
+/// fits into the current segment.
 #[test]
 fn the_disk_is_reported_full_only_when_writes_are_refused() {
     let mut replica = replica();

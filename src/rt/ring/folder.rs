@@ -120,8 +120,10 @@ pub(super) struct LockedFolder {
 }
 
 impl LockedFolder {
-    /// Creates the folder if it is missing, and locks it. The previous server process may have renamed files without
-    /// syncing the directory. `is_changed` therefore starts as true, so that the first directory sync is not skipped.
+    /// Creates the folder if it is missing, and locks it.
+    ///
+    /// `is_changed` starts as true, so that the first directory sync is not skipped. That sync is needed because the
+    /// previous server process may have renamed files without syncing the directory.
     pub(super) fn open(folder: &Path, options: &Options) -> Result<Self, OpenError> {
         use io::ErrorKind::{InvalidInput, ReadOnlyFilesystem, Unsupported};
         let failed = |action| move |source| OpenError::Folder { folder: folder.to_owned(), action, source };

@@ -146,8 +146,8 @@ fn snapshots_are_stored_in_the_snapshot_folder_if_one_is_configured() {
     assert!(error.contains("snapshot.0000000000000005") && error.contains("dataDir"), "{error}");
 }
 
-/// An epoch file in the wrong folder must stop the startup. Otherwise the member would forget its accepted epoch, and
-/// could accept a second leader for the same epoch.
+/// The server must refuse to start if an epoch file is in the log folder instead of the data folder. Otherwise it would
+/// overlook the file, forget its accepted epoch, and could accept a second leader for that epoch.
 #[test]
 fn epoch_and_install_files_in_a_separate_log_folder_prevent_startup() {
     for name in ["epochs.1", "epochs.2", "acceptedEpoch", "snapshot.0000000000000005.install"] {

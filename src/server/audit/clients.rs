@@ -49,8 +49,7 @@ impl Sender {
     /// Describes the sender of a request that might not produce an audit line. The description has only the user names
     /// that fit into `REPEATED_BYTES_MAX`.
     ///
-    /// This function does not mark any name as logged, because the request may produce no audit line. A name that is
-    /// left out here can therefore still appear in a later line.
+    /// This function does not mark any name as logged, so a name that it leaves out can still appear in a later line.
     pub(super) fn abbreviated(write: &Write) -> Self {
         Self::repeating(describe(write, |_| false))
     }

@@ -1,7 +1,7 @@
 //! Formats a record as one line.
 //!
-//! Clients choose their user names, paths and ACL ids. Apache writes these verbatim, so a client can forge a field or a
-//! line with a tab or a newline. This module escapes such characters.
+//! Clients choose their user names, paths and ACL ids. Apache writes these verbatim, so a client can use a tab to forge
+//! a field, or a newline to forge a line. This module escapes such characters.
 
 use std::fmt::Write as _;
 

@@ -71,8 +71,8 @@ struct Backlog {
     abandoned: usize,
     requests: VecDeque<Request>,
     bytes: usize,
-    /// The time since which this connection has been waiting for its next response. The wait starts when a request is
-    /// added while `requests` is empty. It restarts after each response, and after the requests are abandoned.
+    /// The time at which this connection started to wait for its next response. The wait restarts when a request is
+    /// added while `requests` is empty, when a response arrives, and when the requests are abandoned.
     since: Instant,
 }
 

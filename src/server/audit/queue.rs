@@ -3,10 +3,10 @@
 //! A client that floods the queue must lose its own records, not those of others. So each client has a limit, which
 //! shrinks as the queue fills up.
 //!
-//! The limit for one client address equals the queue's current free space. An address therefore reaches its limit when
-//! it has filled half of an otherwise empty queue. The limit for one session is half of the free space, so a session
-//! can fill at most a third. See Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet
-//! switches".
+//! The limit for one client address equals the queue's current free space. If one address fills half of the queue, only
+//! half is free, so that address has reached its limit. The limit for one session is half of the free space, so a
+//! session can fill at most a third of the queue. See Choudhury and Hahne, "Dynamic queue length thresholds for
+//! shared-memory packet switches".
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};

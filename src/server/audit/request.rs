@@ -52,9 +52,8 @@ fn part_of_multi(part: MultiOp<'_>) -> Option<Operation> {
     }
 }
 
-/// Reads a request's response, and returns the request's outcome. It also updates `operations` to match the response.
-/// In each create operation, it stores the path of the znode that was actually created. If a `multi` failed, it
-/// replaces all the operations with a single `Operation::Multi`.
+/// Reads a request's response and returns the outcome. Also updates `operations`: each create gets the path of the
+/// znode that was actually created. If a `multi` failed, its operations are replaced with a single `Operation::Multi`.
 pub(super) fn conclude(op: OpCode, operations: &mut Operations, header: ReplyHeader, mut body: Reader<'_>) -> Outcome {
     let is_applied = match op {
         _ if header.err != ErrorCode::OK => Ok(false),

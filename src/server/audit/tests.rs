@@ -172,8 +172,8 @@ fn each_name_of_a_long_list_appears_once() {
     for letter in ["a", "b"] {
         identities.push(Id::new("digest", name(letter) + ":hash"));
         rig.identities = identities.clone().into();
-        // A long user name is logged only once, in the connection's next audit line. This empty `multi` produces no
-        // audit line, so the new name must appear in the line of the first delete.
+        // The long name that was just added is logged only once, in the connection's next audit line. An empty `multi`
+        // produces no audit line, so the name must appear in the line of the first delete.
         rig.send(CONNECTION, OpCode::MULTI, empty_multi.clone());
         rig.delete(CONNECTION, "/");
         rig.delete(CONNECTION, "/");

@@ -84,8 +84,8 @@ impl<T> Builder<T> {
         }
     }
 
-    /// Keeps the data in a new directory below `$TMPDIR`. The new directory is removed when the last handle is dropped.
-    /// The data survives `crash()` and `stop()`. This is the default.
+    /// Keeps the data in a new directory below `$TMPDIR`, which is the default behavior. The data survives `crash()`
+    /// and `stop()`. The new directory is removed when the last handle is dropped.
     pub fn temporary(mut self) -> Self {
         self.directory = None;
         self

@@ -110,10 +110,9 @@ impl Group {
         drop(session);
         end(server);
         drop(running);
-        // Drop the cached session of every other member too, so that the next write does not use a failing connection.
         // If the stopped server was the leader, the other members will soon close their client connections. A write on
-        // such a connection would have an unknown outcome. A new session avoids this, because it opens only once there
-        // is a leader.
+        // such a connection would have an unknown outcome, so drop the other members' cached sessions too. The next
+        // write then needs a new session, which opens only once there is a leader.
         for node in &self.nodes {
             if let Some(running) = node.running().as_mut() {
                 running.session = None;

@@ -208,9 +208,10 @@ impl ZookeeperServer {
         self.node().connect(self.group.settings.timeout).map_err(|kind| self.error("connect to the server in", kind))
     }
 
-    /// The server's metrics (`mntr`) by name: counts, sizes and latencies. Examples are `zk_op_setData_latency_p99` and
-    /// `zk_stage_sync_avg`, in microseconds; see the [monitoring guide](crate::guide::monitoring). Empty while there is
-    /// no leader.
+    /// The server's metrics (`mntr`) by name: counts, sizes and latencies. The map is empty while there is no leader.
+    ///
+    /// For example, `zk_op_setData_latency_p99` and `zk_stage_sync_avg` are latencies in microseconds. See the
+    /// [monitoring guide](crate::guide::monitoring).
     ///
     /// # Errors
     /// [`ErrorKind::NotRunning`] or [`ErrorKind::Io`].

@@ -98,7 +98,7 @@ impl Storage {
         Ok(names.into_iter().map(str::to_owned).collect())
     }
 
-    /// Replaces a znode's data. `new_version` must be its current version plus one.
+    /// Replaces a znode's data. `new_version` must be the znode's current version plus one.
     ///
     /// # Errors
     /// [`ErrorKind::BadVersion`] or [`ErrorKind::NoNode`]. Any write can also fail with [`ErrorKind::InvalidArgument`],
@@ -116,9 +116,8 @@ impl Storage {
         self.write(|tree| tree.delete(path)).map_err(|kind| Error::new("delete", path, kind))
     }
 
-    /// Closes the storage cleanly. Dropping the storage without this call also keeps all data, but a clean close has
-    /// one advantage. If the last write is later found damaged, recovery knows that the damage is corruption and not a
-    /// torn write.
+    /// Closes the storage cleanly, so that recovery treats any later damage to the last write as corruption and not as
+    /// a torn write. Dropping the storage without this call also keeps all data.
     ///
     /// # Errors
     /// Returns [`ErrorKind::Storage`] if a disk operation fails.

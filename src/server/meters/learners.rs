@@ -1,5 +1,5 @@
-//! Measures two delays for each learner: how long data waits in its send queue, and how long it takes to acknowledge a
-//! proposal. Both delays are sampled: at most one measurement of each is in progress at a time.
+//! Measures two delays for each learner: how long data waits in the send queue, and how long the learner takes to
+//! acknowledge a proposal. Both delays are sampled: at most one measurement of each is in progress at a time.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Collects metrics of the write path. Only `mntr` and the HTTP interfaces report them, so they are collected only if
-//! one of these is enabled.
+//! Collects metrics of the write path. Collection runs only if `mntr` or an HTTP interface is enabled, because nothing
+//! else reports these metrics.
 //!
 //! The replica's event loop (`replica_shell`) updates the metrics once per turn or batch. The loop reuses timestamps
 //! that it already has, so the metrics need no extra clock reads.

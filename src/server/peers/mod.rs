@@ -55,8 +55,8 @@ use votes::Votes;
 /// Delay between two attempts to open the election port.
 const BIND_PAUSE: Duration = Duration::from_secs(1);
 
-/// Timeout for resolving a member's host names. The leader needs the addresses when two connections claim the same
-/// member id, to decide which one is the real member. The newer connection waits until the lookup ends.
+/// Timeout for resolving a member's host names. When two connections claim the same member id, the leader uses the
+/// member's addresses to decide which connection is genuine. The newer connection waits until the lookup ends.
 const LOOK_UP_MAX: Duration = Duration::from_secs(1);
 
 /// All connections to the other servers.
@@ -90,8 +90,8 @@ impl Peers {
     }
 
     /// Handles [`Action::Configure`](crate::replica::Action::Configure) by applying the new configuration to the peer
-    /// connections. A change of this server's quorum port takes effect only when the replica next starts listening.
-    /// That is soon enough, because a leader steps down when its address changes.
+    /// connections. A change of this server's quorum port takes effect only when the replica next starts listening. No
+    /// open listener needs to move: only a leader listens on that port, and it steps down when its address changes.
     pub(super) fn configure(&self, committed: Arc<Membership>, last_seen: Option<Arc<Membership>>) {
         self.view.configure(self.my_id, committed, last_seen);
         self.votes.configured();

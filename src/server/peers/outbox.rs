@@ -294,7 +294,8 @@ impl Outbox {
         }
     }
 
-    /// Discards the queue and closes the connection. `is_writing` stays set, so nothing more is sent.
+    /// Discards the queue and closes the connection. Leaves `is_writing` set, so that later calls to `flush` do
+    /// nothing.
     fn give_up(&self) {
         self.queue.borrow_mut().clear();
         self.queue_bytes.set(0);

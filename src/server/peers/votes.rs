@@ -55,13 +55,12 @@ const BURST_PAUSE: Duration = Duration::from_millis(10);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// The minimum pause between two requests to dial back, which this server sends to a peer with a larger id. The peer
-/// needs time to open its connection. A second request that comes too early would close that connection.
+/// The minimum pause before this server repeats its request that a peer with a larger id dial back. The peer needs time
+/// to open its connection. If the second request came too early, the peer would close that connection.
 const DIALLED_BACK_PAUSE: Duration = Duration::from_secs(1);
 
-/// The maximum number of concurrent connection attempts (dials) to one peer. A second dial is useful when the peer
-/// connects to this server while the first dial is still pending. The peer is then known to be reachable, so this
-/// server dials again without waiting.
+/// The maximum number of concurrent connection attempts (dials) to one peer. If the peer connects to this server while
+/// a dial is pending, the peer is reachable. This server then starts a second dial without waiting for the first.
 const DIALS_MAX: usize = 2;
 
 /// The maximum number of connections to the election port that may wait to be accepted.
@@ -111,8 +110,8 @@ struct Peer {
     /// The addresses from the peer's handshake. They are tried if the configured ones fail.
     announced: Vec<HostPort>,
     is_unreachable_told: bool,
-    /// A sequence number that shows the order in which the peers were added. When too many peers from outside the
-    /// configuration connect, the oldest of them is evicted. The oldest peer has the lowest number.
+    /// A sequence number, assigned when the peer is added. When too many peers from outside the configuration connect,
+    /// the one with the lowest number (the oldest) is evicted.
     came: u64,
 }
 
@@ -131,8 +130,7 @@ struct Connection {
 enum Dialled {
     /// The connection is established.
     Connected,
-    /// This server only sent its handshake, because its id is smaller than the other server's. The other server will
-    /// dial back.
+    /// This server has the smaller id, so it sent only its handshake. The other server will dial back.
     Announced,
 }
 
@@ -500,8 +498,8 @@ impl Votes {
             peer.unsent = peer.last_sent.clone();
         }
         if peer.unsent.is_none() {
-            // The peer cannot send its votes until this server connects to it. But this server connects only when it
-            // has a vote to send. It has none, so queue an empty vote to trigger the connection.
+            // Queue an empty vote, because this server connects only when it has a vote to send. Without a connection,
+            // the peer could not send its own votes.
             peer.unsent = Some(Arc::new([]));
         }
         match &peer.dialler {
@@ -693,8 +691,8 @@ async fn read_hello(stream: &Stream, bytes: &mut Vec<u8>) -> io::Result<Hello> {
 }
 
 impl PeerOptions {
-    /// Builds this server's handshake. It uses the V2 format, which can list several addresses, only if `multi_address`
-    /// is set. Older servers do not understand V2 (ZOOKEEPER-3720).
+    /// Builds this server's handshake. The V2 format can list several addresses, but older servers do not understand it
+    /// (ZOOKEEPER-3720). So V2 is used only if `multi_address` is set.
     fn hello(&self, own: Option<&Member>) -> Hello {
         let addresses = own.into_iter().flat_map(|member| &member.addresses);
         let mut room = HELLO_ADDRESSES_MAX;

@@ -72,9 +72,9 @@ impl ClientPorts {
 impl Output {
     /// Performs all pending actions. If a receiver's inbox is full, the replica waits, which provides back-pressure.
     ///
-    /// This wait cannot deadlock, even if the receiver is itself waiting to send to the replica. A shard keeps draining
-    /// its inbox while it waits, so the replica soon gets space. The log thread does not drain its inbox while it
-    /// waits. However, that inbox is so large that it never fills up (`LOG_INBOX_MAX`).
+    /// This wait cannot deadlock, even if the receiver is itself blocked sending to the replica. A blocked shard keeps
+    /// draining its inbox, so the replica soon gets space. A blocked log thread stops draining its inbox, but that
+    /// inbox is so large that it never fills up (`LOG_INBOX_MAX`).
     pub(super) async fn perform(&mut self, replica: &mut Replica) {
         while let Some(action) = replica.poll_action() {
             match action {

@@ -89,9 +89,8 @@ impl Askers {
         self.begun.remove(&ticket)
     }
 
-    /// Removes a closed connection. If a four-letter command is already running for that connection, the command still
-    /// counts as running. This preserves the limit of one run per command at a time. Otherwise a client could start
-    /// many runs at once by reconnecting repeatedly.
+    /// Removes a closed connection. If its four-letter command has already started, the command still counts as
+    /// running. Otherwise a client could reconnect repeatedly to bypass the limit of one run per command at a time.
     pub(super) fn forget(&mut self, connection: ConnectionId) {
         self.waiting.retain(|(_, asker)| *asker != connection);
         self.begun.values_mut().for_each(|(_, askers)| askers.retain(|asker| *asker != connection));

@@ -15,8 +15,7 @@ pub(super) struct ChangedPaths {
 }
 
 impl ChangedPaths {
-    /// Creates an empty set. `hash_seed` should differ between servers, so that clients cannot choose paths whose
-    /// hashes collide.
+    /// Creates an empty set. `hash_seed` should be random, so that clients cannot choose paths whose hashes collide.
     pub(super) fn new(hash_seed: u64) -> Self {
         Self { hasher: FixedState::with_seed(hash_seed), paths: HashSet::default(), ancestors: HashSet::default() }
     }

@@ -352,12 +352,11 @@ impl Connection {
         }
     }
 
-    /// Whether the client counts as alive while its request is held back. The server holds requests back until its own
-    /// lease is renewed.
+    /// Whether the client counts as alive while its request waits for the server's lease to be renewed.
     ///
-    /// Some clients do not ping while they wait for a response. So for one session timeout, even a silent client counts
-    /// as alive. After that, it counts as alive only if it sends new data. Without this time limit, a dead client would
-    /// keep its session and its locks.
+    /// Some clients do not ping while they wait for a response. A silent client therefore counts as alive for one
+    /// session timeout. After that, the client must send new data to count as alive. Otherwise a dead client would keep
+    /// its session and its locks.
     pub(super) fn poll_liveness_while_held(&mut self, now: Instant) -> bool {
         let timeout_ms = u128::from(self.timeout_ms.unsigned_abs());
         self.held_since.is_some_and(|since| self.poll_new_data() || now.since(since).as_millis() <= timeout_ms)
@@ -376,9 +375,9 @@ impl Connection {
         is_new.then_some(ShardItem::Heard { connection: self.id, session: self.session, at: self.heard })
     }
 
-    /// The unanswered requests, in arrival order. The first one is normally a write, because a read normally has to
-    /// wait only for an earlier write. But the first one can be a read while `is_postponed` is set. That read waits
-    /// until the shard has fired the watch events that it postponed.
+    /// The unanswered requests, in arrival order. Normally a read is queued only after a write, so the first request is
+    /// a write. While `is_postponed` is set, it can also be a read that waits for the shard to fire the postponed watch
+    /// events.
     pub(super) fn queue(&self) -> &VecDeque<Queued> {
         &self.queue
     }

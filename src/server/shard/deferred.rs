@@ -31,9 +31,9 @@ const SLICE_BYTES: usize = 16 << 10;
 /// that the client has.
 const SLICE_LOOKUPS: usize = 64;
 
-/// Holds the encoded events of one burst. A burst is a group of changes whose watches fire together. Many watchers can
-/// share the block, but its size is added to the shard's [`Load`] only once. The block is freed when the last watcher
-/// has copied its events.
+/// Holds the encoded events of one burst: a group of changes whose watches fire together. Many watchers can share this
+/// block, but its size is added to the shard's [`Load`] only once. The block is freed when the last watcher has copied
+/// its events.
 #[derive(Debug)]
 pub(super) struct Block {
     frames: Vec<u8>,
@@ -111,8 +111,8 @@ struct Slice<'a> {
 }
 
 impl Slice<'_> {
-    /// Appends the `events` that the client may see to `ready`. Stops when this slice reaches its work limit, and
-    /// returns the events that it has not handled.
+    /// Appends `events` to `ready`, except those that the client is not allowed to see. Stops when this slice reaches
+    /// its work limit, and returns the remaining events.
     fn copy(&mut self, block: &Block, mut events: Events, ready: &mut Vec<u8>) -> Events {
         // `checked` and `allowed` are bit sets with one bit per entry of `block.acls`. The type `Events` is wide enough
         // for that, because a block has at most one ACL per event.
@@ -156,8 +156,9 @@ pub(super) struct Deferred {
 }
 
 impl Deferred {
-    /// Whether the connection's task may have to yield before it has copied all queued watch events. The task yields
-    /// after about `SLICE_BYTES`, so this function compares that limit with the size of the events' shared blocks.
+    /// Whether the connection's task may have to yield while it copies the queued watch events. The task yields after
+    /// copying about `SLICE_BYTES`. This function estimates the size of the events from the size of their shared
+    /// blocks, which is an upper bound.
     pub(super) const fn is_long(&self) -> bool {
         self.pinned > SLICE_BYTES
     }

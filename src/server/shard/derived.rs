@@ -5,9 +5,8 @@ use crate::admin::figures::{Counter, Figures, Latency, Measure};
 use crate::latency::{Kind, Milestone, Stage};
 use crate::replica::message::{EnsembleReport, ReplicaReport, Standing};
 
-/// Computes the derived metrics from `stats`, the merged statistics of all threads. All remaining metrics also appear
-/// in the result, with the value zero. This matches Apache, which reports zero for metrics that do not apply to the
-/// server's role.
+/// Computes the derived metrics from `stats`, the merged statistics of all threads. Metrics that are not computed here
+/// appear in the result as zero. Apache also reports zero for metrics that do not apply to the server's role.
 pub(super) fn figures(stats: &ShardStats, replica: &ReplicaReport) -> Figures {
     let mut figures = Figures::of(Counter::ALL, Measure::ALL, Latency::ALL);
     let (reads, updates) = (stats.operations.of_kind(Kind::Read), stats.operations.of_kind(Kind::Update));

@@ -57,7 +57,7 @@ pub(super) struct FanOut<'c> {
 pub(super) struct Allowance {
     /// How many more watches the shard may visit while it fires events.
     pub(super) visits: usize,
-    /// The number of further tree changes for which the shard may fire watches.
+    /// How many more tree changes the shard may fire watches for.
     pub(super) changes: usize,
 }
 
@@ -88,9 +88,9 @@ struct Pending<'c> {
     /// For each event in `burst`, the change that caused it.
     changes: Vec<&'c Change>,
     path_bytes: usize,
-    /// How many bytes of events have already been copied from `burst` to individual watchers. A client must receive its
-    /// events before its next response. So a watcher that is about to get a response receives a copy early, before the
-    /// burst fires.
+    /// How many bytes of events have been copied early from `burst` to individual watchers. A client must receive its
+    /// events before its next response. So a watcher that is about to get a response cannot wait for the burst to fire,
+    /// and gets its own copy.
     taken_bytes: usize,
 }
 
@@ -137,9 +137,8 @@ impl State {
     #[inline]
     pub(super) fn tell_pending(&mut self, options: &ShardOptions, fan_out: &mut FanOut<'_>, watcher: Watcher) {
         let Some(pending) = &mut fan_out.pending else { return };
-        // Each watcher that is served here gets its own copy of the events, which is expensive with many watchers. Once
-        // the copies total more than `COPIED_BYTES_MAX`, fire the burst for all watchers instead, so that they share
-        // one copy.
+        // The loop below copies the events for each watcher, which is expensive with many watchers. Once the copies
+        // total more than `COPIED_BYTES_MAX`, fire the burst instead, so that all watchers share one copy.
         if pending.taken_bytes > COPIED_BYTES_MAX {
             return self.fire_pending(options, fan_out);
         }

@@ -26,8 +26,8 @@ use super::gathering::{Gathering, ShardPart, mode};
 use super::watch_list::WatchList;
 use super::{Shard, SharedCounts, State, ToShardInbox};
 
-/// Formatting a watch list keeps this many copies of it in memory at once. All copies together must fit within the
-/// memory limit for unsent responses. So the maximum size of a list is that limit divided by this number.
+/// The number of copies of a watch list that are in memory while it is formatted. All copies together must fit within
+/// the memory limit for unsent responses. So the maximum size of a list is that limit divided by this number.
 const LISTING_COPIES: usize = 4;
 
 /// Whether the command's output must be built on a helper thread.

@@ -56,7 +56,7 @@ pub struct Gathering {
 pub struct Observation {
     /// The parts of the status that the command needs ([`admin::needs`]).
     pub status: Status,
-    /// The committed tree. Do not hold it for long, because it keeps data in memory that later writes have replaced.
+    /// The committed tree. Do not hold it for long, because that prevents freeing the data that later writes replace.
     pub version: Version,
     /// The server's role.
     pub standing: Standing,

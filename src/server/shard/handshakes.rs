@@ -4,15 +4,16 @@
 //! of a handshake takes about a millisecond, because the server creates a signature or verifies the client's
 //! certificate. Hundreds of steps without a break would therefore block the shard for too long.
 //!
-//! After each slice, the shard lets all other ready tasks run. A busy shard uses longer slices, so that handshakes
-//! still get about a fifth of the core. The steps run in the order in which the clients' messages arrived.
+//! After each slice, the shard lets all other ready tasks run. If those tasks take long, the next slice is longer too,
+//! so that handshakes still get about a fifth of the core. The steps run in the order in which the clients' messages
+//! arrived.
 //!
 //! A time slice ends after a certain time, not after a certain number of steps. Steps are a poor measure of work. For
 //! example, a client that sends its messages byte by byte causes many steps, but hardly any work.
 //!
 //! A client that stalls in its handshake does not delay the others, but it counts towards `outstandingHandshake.limit`.
-//! At that limit, the server can evict a stalled client to make room for a new one. It chooses the client that has kept
-//! it waiting longest for a handshake message. Sending only part of the message does not reset that waiting time.
+//! At that limit, the server can evict a stalled client to make room for a new one. The server evicts the client that
+//! is taking longest to send its next handshake message. Sending only part of the message does not restart that timer.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -31,16 +32,16 @@ use crate::time::Instant;
 /// longer than any network round trip.
 const MESSAGE_MAX: Duration = Duration::from_secs(1);
 
-/// Minimum time slice for handshake steps. The value lies between the durations of an expensive step and a cheap one.
-/// Computing a signature takes longer, so other tasks run after each signature. Buffering a partial message takes far
-/// less time, so many such steps fit into one slice.
+/// Minimum time slice for handshake steps. It is shorter than an expensive step, such as computing a signature, so
+/// other tasks run after each signature. It is far longer than a cheap step, such as buffering a partial message, so
+/// many cheap steps fit into one slice.
 const WORK_MIN: Duration = Duration::from_micros(200);
 
 /// Maximum time slice for handshake steps. All other tasks wait during a slice, so it adds to their latency.
 const WORK_MAX: Duration = Duration::from_millis(4);
 
-/// On a busy shard, the time for other tasks divided by the time for TLS handshakes. With a larger ratio, handshakes
-/// would be so slow that clients would time out when they fail over to this shard.
+/// A busy shard spends this many times as long on other tasks as on TLS handshakes. A larger value would slow down
+/// handshakes so much that clients would time out when they fail over to this shard.
 const TIME_OF_OTHERS: u32 = 4;
 
 #[derive(Default)]
@@ -114,9 +115,9 @@ impl Handshakes {
         done
     }
 
-    /// Reads the client's next bytes, and adds the time spent waiting to `waited`. That parameter holds the total wait
-    /// for the current handshake message. If the wait gets long, the server may close this connection to [make
-    /// room](Self::give_way) for another handshake.
+    /// Reads the client's next bytes. `waited` is the total wait for the current handshake message, and this call adds
+    /// to it. If the total gets long, the server may close this connection to [make room](Self::give_way) for another
+    /// handshake.
     pub(super) async fn read(
         &self,
         stream: &Rc<Stream>,

@@ -63,8 +63,8 @@ impl State {
         }
     }
 
-    /// Counts this turn's responses towards the memory limit for unsent responses. Called while the lease is expired.
-    /// The shard cannot send the responses until the lease is renewed, so they stay in memory.
+    /// Counts this turn's responses towards the memory limit for unsent responses. The shard calls this while its lease
+    /// is expired, because the responses then stay in memory until the lease is renewed.
     pub(super) fn book_held_back(&mut self, options: &ShardOptions) {
         if self.turn.bytes == 0 {
             return;
@@ -94,8 +94,8 @@ impl State {
 }
 
 impl Shard {
-    /// Makes the shard's copy of the lease last until `turn_end`, if possible. If the copy expires earlier, the shard
-    /// checks whether the replica has granted a newer lease.
+    /// If the shard's copy of the lease expires before `turn_end`, replaces the copy with the replica's latest lease.
+    /// Does nothing if that lease also expires before `turn_end`.
     pub(super) fn renew_lease(self: &Rc<Self>, turn_end: Instant) {
         if turn_end <= self.state.borrow().lease {
             return;

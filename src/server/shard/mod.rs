@@ -7,8 +7,8 @@
 //! atomic. The first is to run a read and set its watch. The second is to fire a write's watch events and then respond
 //! to the write.
 //!
-//! The only exception is a batch that triggers very many watches. The shard handles such a batch in slices, and the
-//! affected connections wait meanwhile ([`postponed`]).
+//! The second operation is not atomic if a batch triggers very many watches. The shard handles such a batch in slices,
+//! and the affected connections wait meanwhile ([`postponed`]).
 //!
 //! The shard collects its output during each turn of its event loop. It then passes the write requests of all
 //! connections to the replica in one message. It sends each connection's responses with one system call.
@@ -224,9 +224,8 @@ pub(super) struct Shard {
     inbox: RefCell<Inbox>,
     /// TLS handshakes in progress.
     handshakes: Rc<Handshakes>,
-    /// Limits how many writer tasks copy shared watch events between two polls for I/O, so that copying cannot delay
-    /// I/O. A writer task copies these events in slices. Before each slice, it takes one of the [`COPIERS_MAX`] permits
-    /// and yields.
+    /// Keeps writer tasks from delaying I/O while they copy shared watch events. Before each slice of events, a task
+    /// takes one of the [`COPIERS_MAX`] permits and yields. This limits how many tasks copy between two polls for I/O.
     copiers: Semaphore,
 }
 
@@ -251,9 +250,9 @@ struct State {
     watches: WatchTable,
     /// Changes that `version` contains, but whose watches have not all fired.
     postponed: Option<Box<Postponed>>,
-    /// Whether `fire_postponed` is running. That task fires the watches of the postponed changes. After the last
-    /// change, it yields once more, so that the connections that waited for those changes can run. The flag stays set
-    /// during that yield, which keeps the shard from postponing new changes.
+    /// Whether the `fire_postponed` task is running. After firing the watches of the last postponed change, the task
+    /// yields once more, so that the waiting connections can run. The flag stays set during that yield, so the shard
+    /// postpones no new changes.
     has_slice_task: bool,
     connections: Slots<Connection>,
     /// The next batch for the replica.
@@ -376,9 +375,10 @@ impl Shard {
         }
     }
 
-    /// Waits until this shard has the newest tree version that any shard had when the call began. It processes the
-    /// replica's messages while it waits. Call this function after reading requests and before answering them. Returns
-    /// whether it had to wait.
+    /// Waits until this shard has the newest tree version that any shard had when the call began. Returns true if the
+    /// calling task had to wait. The shard keeps processing the replica's messages during the wait.
+    ///
+    /// Call this after reading requests and before answering them.
     async fn catch_up(self: &Rc<Self>) -> bool {
         if !self.is_behind() {
             return false;
@@ -671,8 +671,8 @@ impl State {
     /// Handles a session's move to another server.
     fn leave(&mut self, id: ConnectionId, now: Instant) {
         if self.is_silent {
-            // The lease has expired, so the shard is holding back responses. Drop these responses, because they would
-            // reach the client long after its session moved.
+            // Drop the responses that are held back because the lease has expired. They would reach the client long
+            // after its session moved.
             return self.close_at_once(id);
         }
         match self.connection(id) {
@@ -739,8 +739,8 @@ impl State {
                     // Count the client as alive: its pings stay unread while the shard waits for the disk or the lease.
                     connection.heard = now;
                 } else if connection.back_pressure().poll_unread_heartbeat(|| connection.poll_new_data()) {
-                    // New data has arrived on the socket, so count the client as alive. The shard is not reading this
-                    // data yet, because of back-pressure.
+                    // Back-pressure keeps the shard from reading this socket. New data has arrived on it, so count the
+                    // client as alive.
                     connection.heard = now;
                 }
                 items.extend(connection.unheard());

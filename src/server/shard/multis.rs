@@ -65,9 +65,10 @@ impl Multis {
 }
 
 impl State {
-    /// Stops counting the multis of closed connections towards the in-flight limit. The replica still has to process a
-    /// multi after its client disconnects. So the shard calls this at the next published batch or tick, not when the
-    /// connection closes. Otherwise clients could bypass the limit by disconnecting.
+    /// Stops counting the multis of closed connections towards the in-flight limit.
+    ///
+    /// The shard calls this at the next published batch or tick, not as soon as a connection closes. The replica still
+    /// has to process the multis, so clients could otherwise bypass the limit by disconnecting.
     pub(super) fn release_abandoned_multis(&mut self) {
         self.load.multi_bytes.update(|bytes| bytes - self.load.abandoned_multi_bytes.take());
     }
@@ -79,9 +80,9 @@ impl State {
         if multis.line.is_empty() && multis.admitted.is_empty() {
             return;
         }
-        // Remove paused and closing connections from `admitted`, because they cannot forward their `multi` now. As long
-        // as a connection is in `admitted`, the size of its `multi` counts towards the in-flight limit. A client that
-        // does not read its responses stays paused, so its entry could block all waiting multis.
+        // Remove paused and closing connections from `admitted`, because they cannot forward their `multi` now. Each
+        // entry in `admitted` counts towards the in-flight limit. If the entries stayed, a client that never reads its
+        // responses would remain paused and could block all waiting multis.
         let can_run = |own: &Connection| own.stage == Stage::Open && !own.is_paused();
         multis.admitted.retain(|(id, _)| connections.get_mut(id.slot).is_some_and(|own| own.id == *id && can_run(own)));
         while let Some((id, len)) = multis.next(load.multi_bytes.get()) {

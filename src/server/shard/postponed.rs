@@ -49,9 +49,8 @@ use crate::wire::header::RequestHeader;
 use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
 
-/// The amount of znode data that counts as one extra change in the backlog of postponed changes. The backlog's size is
-/// mainly its number of changes. But a change also keeps its data in memory until it has fired its watches, so the data
-/// counts too.
+/// This many bytes of znode data count as one extra change in the backlog of postponed changes. The data counts because
+/// it stays in memory until the change has fired its watches.
 const CHANGE_BYTES: usize = 1024;
 
 /// The maximum number of changes in one slice. Even a change without watchers takes some time.
@@ -59,8 +58,7 @@ const SLICE_CHANGES: usize = 16 << 10;
 
 /// The number of watches that the shard may check after each slice or new batch (about 2 ms of work). These checks find
 /// the connections that watch a changed path. Once this budget is used up, the shard checks only [`FREE_LOOKUPS`]
-/// watches per connection. If an unchecked connection has more watches than that, the shard assumes that the connection
-/// is affected.
+/// watches of each remaining connection. It assumes that a connection with more watches is affected.
 const LOOKUPS_MAX: usize = 16 << 10;
 
 /// The shard checks this many watches of each connection without counting them towards [`LOOKUPS_MAX`]. A connection
@@ -193,9 +191,9 @@ impl Shard {
         }
     }
 
-    /// Keeps the backlog of postponed changes from growing without limit. This function counts the changes that new
-    /// batches add to the backlog. The threshold for that count is half of `watch_visits_max`, or 65,536 changes by
-    /// default.
+    /// Keeps the backlog of postponed changes from growing without limit. New batches may add changes to the backlog
+    /// until the total number of added changes reaches a threshold. The threshold is half of `watch_visits_max`, which
+    /// gives 65,536 changes by default.
     ///
     /// Above the threshold, the shard must work off the backlog as fast as it grows. For example, if `published` adds
     /// 100 changes, this function fires the watches of 100 postponed changes.
@@ -288,8 +286,8 @@ impl Shard {
 
     /// The task that runs the slices until no postponed work is left.
     async fn fire_postponed(self: Rc<Self>) {
-        // Keep the slices short. Several slices run while the shard handles a single write from another client, so long
-        // slices would delay that write.
+        // Keep the slices short, so that they do not delay the writes of unaffected clients. The shard handles each
+        // write in several steps, and a slice can run between any two of these steps.
         let visits = self.options.watch_visits_max.div_ceil(2);
         while self.state.borrow().postponed.is_some() {
             yield_now().await;

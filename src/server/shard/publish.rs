@@ -1,8 +1,8 @@
 //! Publishes a durable batch: advances the version, sends watch events, answers the writes, and runs the reads queued
 //! after them.
 //!
-//! A read never shows a change before that change's watch events are in the output buffers. The order of processing
-//! guarantees this.
+//! The watch events of a change are always in the output buffers before any read shows that change. The order of
+//! processing guarantees this.
 //!
 //! A batch consists of segments. A segment is a run of consecutive writes, plus the tree version that results from
 //! them. The shard processes the segments in order.
@@ -108,9 +108,10 @@ impl Shard {
         true
     }
 
-    /// Fires the watches of `changes[*fired..]`, and increments `fired` for each change. Returns true if all changes
-    /// have fired, although some events may still be pending in `fan_out`. If the work limit (`fan_out.allowance`) runs
-    /// out first, this function sends all pending events and returns false.
+    /// Fires the watches of `changes[*fired..]`, and increments `fired` for each change.
+    ///
+    /// Returns true if it reaches the end of `changes`. Some events may then still be pending in `fan_out`. If it
+    /// reaches the work limit (`fan_out.allowance`) first, it sends all pending events and returns false.
     fn fire<'c>(self: &Rc<Self>, changes: &'c [Change], fired: &mut usize, fan_out: &mut FanOut<'c>) -> bool {
         if self.state.borrow().watches.is_empty() {
             *fired = changes.len();
@@ -158,8 +159,8 @@ impl State {
             }
             ReplyKind::Refused => self.refused(id),
             ReplyKind::Close => self.close_in_order(id),
-            // The lease has expired, so close the connection without sending its final response. The shard may not send
-            // anything until it gets a new lease. By then, the session may have ended long ago.
+            // The lease has expired, so the shard may not send anything until the lease is renewed. That may happen
+            // long after the session has ended, so close the connection without sending its final response.
             ReplyKind::Last(_) if self.is_silent => self.close_in_order(id),
             ReplyKind::Answer(frame) | ReplyKind::Last(frame) => {
                 // Drop the answer if the connection is closing. For example, the client may have sent this request

@@ -35,8 +35,8 @@ use super::{Shard, State};
 /// handling a request.
 const UNTIMED_MAX: u32 = 16;
 
-/// Maximum number of characters of an unknown authentication scheme's name that are logged. The limit is needed because
-/// the client chooses the name.
+/// The maximum number of characters to log from the name of an unknown authentication scheme. The client chooses the
+/// name, so it can be very long.
 const SCHEME_LOGGED_MAX: usize = 32;
 
 /// Size of a frame's length prefix.
@@ -44,7 +44,7 @@ const LEN: usize = 4;
 
 impl Shard {
     /// Handles the requests in the buffer `received` and removes them from it. `now` is their arrival time. Stops early
-    /// when the clock reaches `turn_end`, but that deadline does not apply to the first request.
+    /// if the clock reaches `turn_end`. The first request is exempt from that deadline.
     pub(super) fn take(&self, slot: u32, received: &mut Received, now: Instant, turn_end: Instant) -> Flow {
         let state = &mut *self.state.borrow_mut();
         let is_held = turn_end > state.lease;
@@ -126,9 +126,9 @@ impl Shard {
         if is_late && has_long { state.charge_overrun(flow) } else { flow }
     }
 
-    /// Enforces two memory limits: one for watches, and one for buffered data. Buffered data includes the incomplete
-    /// request that this connection has received so far. When a limit is exceeded, closes the connections that
-    /// contribute the most to it.
+    /// Enforces two memory limits: one for watches, and one for buffered data. If a limit is exceeded, this function
+    /// closes the connections with the most watches or the most buffered data, respectively. Buffered data includes any
+    /// incomplete request from this connection.
     fn limit_memory(&self, state: &mut State, slot: u32, flow: Flow, received: &Received) {
         self.limit_watches(state);
         if let (Flow::Read, Some(connection)) = (flow, state.connections.get_mut(slot)) {
@@ -169,9 +169,9 @@ fn interruption(connection: &mut Connection) -> Option<Flow> {
     }
 }
 
-/// Decides whether the request in `frame` must wait, and returns `None` if it can run now. Only large reads have to
-/// wait. A large read first waits until the connection's earlier requests have completed. If the shard is busy with
-/// large responses, the read then waits in line with the large reads of other connections.
+/// Returns how the request in `frame` must wait, or `None` if it can run now. Only large reads have to wait. A large
+/// read first waits until the connection's earlier requests have completed. If the shard is busy with large responses,
+/// the read then waits in line with the large reads of other connections.
 fn wait_for_turn(
     connection: &mut Connection,
     rounds: &mut Rounds,
@@ -339,9 +339,9 @@ impl State {
     fn write(&mut self, slot: u32, header: RequestHeader, body: &[u8], now: Instant) {
         let connection = self.connections.get_mut(slot).expect("the connection being read exists");
         if self.standing == Standing::ReadOnly && header.op != OpCode::CLOSE_SESSION {
-            // Reject the write, as Apache's `ReadOnlyRequestProcessor` does. A write that follows `closeSession` gets
-            // no response. In read-only mode, only `closeSession` is ever queued, so a non-empty queue means that the
-            // client has already sent it.
+            // Reject the write, as Apache's `ReadOnlyRequestProcessor` does, but send no response if the write follows
+            // `closeSession`. A non-empty queue indicates that case, because no other request is queued in read-only
+            // mode.
             if connection.queue().is_empty() {
                 put_header_reply(&mut connection.out, header.xid, self.version.zxid(), ErrorCode::NOT_READ_ONLY);
                 connection.stats.answered(header.op, header.xid, self.version.zxid(), now);

@@ -32,7 +32,8 @@ use super::{Shard, State};
 /// A round is full once its responses reach this many bytes.
 const ROUND_BYTES: usize = 1 << 20;
 
-/// How long a read may overrun its connection's time slice. After a longer overrun, the shard ends the current round.
+/// How long a read may run past the end of its connection's time slice. If it runs longer, the current round counts as
+/// full.
 pub(super) const OVERRUN_MAX: Duration = Duration::from_micros(200);
 
 /// A response counts as large if it has at least this many bytes of znode data.
@@ -71,8 +72,8 @@ impl Rounds {
         self.bytes >= ROUND_BYTES
     }
 
-    /// Whether the connection in `slot` has waited in line and was admitted to the current round. If so, it may produce
-    /// a large response even though the round is full. This call uses up the admission.
+    /// Returns whether the connection in `slot` was admitted to the current round after waiting in line. An admitted
+    /// connection may produce one large response even if the round is full. This call uses up the admission.
     pub(super) fn take_turn(&mut self, slot: u32) -> bool {
         let turn = self.turns.iter().position(|turn| *turn == slot);
         turn.map(|turn| self.turns.swap_remove(turn)).is_some()
@@ -112,8 +113,8 @@ impl State {
     /// Keeps a connection with slow reads from delaying other clients. Call this when a read has run past the end of
     /// its connection's time slice. The current round then counts as full.
     ///
-    /// If the connection has more requests, it must wait in line for a later round. If it only yielded, it could run
-    /// another slow read in every round, ahead of the waiting connections.
+    /// If the connection has more requests, it must wait in line for a later round. Yielding is not enough: the
+    /// connection could then run another slow read in every round, ahead of the waiting connections.
     pub(super) fn charge_overrun(&mut self, flow: Flow) -> Flow {
         self.turn.round_bytes += ROUND_BYTES;
         if flow != Flow::Yield {
@@ -125,7 +126,7 @@ impl State {
 }
 
 impl Shard {
-    /// Schedules the next round if this one is full.
+    /// If the current round is full, schedules the next one.
     pub(super) fn look_after_rounds(self: &Rc<Self>, state: &mut State) {
         if state.rounds.needs_task() {
             let shard = self.clone();
@@ -157,7 +158,7 @@ impl Shard {
         self.set_waiting(slot, false);
     }
 
-    /// Sets whether the shard has paused the connection. While it is paused, its client does not count as idle.
+    /// Sets whether the shard has paused the connection. The client of a paused connection does not count as idle.
     fn set_waiting(&self, slot: u32, is_waiting: bool) {
         if let Some(connection) = self.state.borrow_mut().connections.get_mut(slot) {
             connection.waits_for_room = is_waiting;
@@ -166,8 +167,8 @@ impl Shard {
 }
 
 /// Returns how many bytes a read response takes from the round's budget. Small responses count as 0, so they never fill
-/// a round. This matters because a full round slows down every read: the shard then needs a second lookup to estimate
-/// the response size.
+/// a round. A full round slows down every read, because the shard then needs a second lookup to estimate each
+/// response's size.
 pub(super) fn round_cost(len: usize, err: ErrorCode) -> usize {
     // A response counts as large if it is long enough to list `LARGE_CHILDREN` names. Each name takes at least 4 bytes,
     // for its length field.
@@ -179,8 +180,7 @@ pub(super) fn round_cost(len: usize, err: ErrorCode) -> usize {
     if err == ErrorCode::SYSTEM_ERROR { ROUND_BYTES } else { 0 }
 }
 
-/// Estimates the size in bytes of the response to the request in `frame`. Returns `None` unless the response may be
-/// large.
+/// If the response to the request in `frame` may be large, estimates its size in bytes. Otherwise returns `None`.
 pub(super) fn large_len(view: &View, frame: &[u8]) -> Option<usize> {
     let mut reader = Reader::new(frame);
     let header = RequestHeader::decode(&mut reader).ok()?;

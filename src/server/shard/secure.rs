@@ -80,9 +80,8 @@ impl State {
 impl Shard {
     /// Performs the TLS handshake of a new connection, and returns whether to serve the connection.
     ///
-    /// During the handshake, this function may also read the start of the client's first request. It stores that data
-    /// in `bytes`, already decrypted. A unified port also accepts clients without TLS. For such a client, `bytes` holds
-    /// everything read so far.
+    /// On success, `bytes` holds any part of the client's first request that was already read, as plaintext. This also
+    /// applies to a client that connects to a unified port without TLS.
     pub(super) async fn begin(&self, slot: u32, stream: &Rc<Stream>, door: Door, bytes: &mut Vec<u8>) -> bool {
         let tls = self.options.tls.as_ref().expect("a TLS port is opened only if TLS is configured");
         let Some(_place) = Permit::take(&self.shared, tls.handshakes_max, || self.handshakes.give_way()) else {

@@ -1,8 +1,7 @@
 //! Encrypts the responses of a TLS connection.
 //!
-//! With or without TLS, the shard buffers responses as plaintext in `out`. It encrypts (seals) them only when the
-//! socket is ready, piece by piece. The unsent responses of a slow client are therefore counted in the same way in both
-//! cases.
+//! The shard buffers responses as plaintext in `out`, and encrypts (seals) them piece by piece, only when the socket is
+//! ready. The unsent responses of a slow client are therefore counted in the same way with and without TLS.
 //!
 //! **Each response and each event starts a new TLS record.** Otherwise kazoo and the C client could stall. They read
 //! one response, and then wait until the socket is readable again. But their OpenSSL has already taken the whole record

@@ -361,9 +361,9 @@ impl Shard {
         spawn_local(async move { shard.write_on(slot, stream).await });
     }
 
-    /// Sends all of `bytes`, and counts each successful write as a heartbeat from the client. During a long write, the
-    /// server may stop reading from the socket. It then does not see the client's pings, and could mistake a live
-    /// client for a silent one.
+    /// Sends all of `bytes`, and counts each successful write as a heartbeat from the client. Otherwise a live client
+    /// could seem silent: during a long write, the server may stop reading from the socket and so not see the client's
+    /// pings.
     async fn write_heard(&self, slot: u32, stream: &Rc<Stream>, mut bytes: &[u8]) -> std::io::Result<()> {
         while !bytes.is_empty() {
             let written = stream.write(bytes).await?;

@@ -14,8 +14,8 @@ use super::{Shard, State};
 const HELD_MULTIPLE: usize = 2;
 
 impl Shard {
-    /// Closes connections if the watches of all shards together exceed the memory limit. This shard closes connections
-    /// only if its own watches also exceed its share of that limit.
+    /// Closes connections if the watches of all shards together exceed the memory limit, and this shard's watches also
+    /// exceed their share of that limit.
     #[inline]
     pub(super) fn limit_watches(&self, state: &mut State) {
         let share = self.options.held_bytes_max.saturating_mul(HELD_MULTIPLE);

@@ -11,7 +11,7 @@ const SLICE_WORK: usize = 4096;
 const ENTRY_BYTES: usize = 64;
 
 /// A list of watched paths and their sessions, packed into only three allocations. The shard's thread builds the list,
-/// but another thread frees it. Freeing many small allocations from there would keep the shard's allocator locked.
+/// but another thread frees it. With many small allocations, that other thread would keep the shard's allocator locked.
 #[derive(Debug, Default)]
 pub(super) struct WatchList {
     text: String,

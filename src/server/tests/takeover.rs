@@ -58,8 +58,8 @@ fn a_standalone_server_prevents_session_hijacking() {
     assert!(is_served(&owner));
     server.stop();
 
-    // A session's original password stays valid across restarts. This holds even after `session_keys` is turned off,
-    // which makes the server issue Apache's predictable passwords.
+    // A session's original password stays valid across restarts. This holds even if `session_keys` is turned off and
+    // the server therefore issues Apache's predictable passwords.
     let mut options = Options::in_folder(folder.path());
     let server = Server::start(options.clone()).expect("starts again");
     assert!(come(server.address(), session, apaches(session)).is_none());
@@ -83,9 +83,8 @@ fn a_standalone_server_prevents_session_hijacking() {
 fn every_ensemble_member_prevents_session_hijacking() {
     let ensemble = Ensemble::builder(3).temporary().start().expect("starts");
     let members = [0, 1, 2].map(|index| ensemble.member(index).address());
-    // `members.map(protected)` opens a session on every member before the loop starts, so all members are serving by
-    // then. This matters because a member that is still synchronizing refuses every client, even one with the correct
-    // password.
+    // All members must be serving before the loop starts, because a member that is still synchronizing refuses even the
+    // correct password. `members.map(protected)` ensures this by opening a session on every member.
     for (owner, ConnectResponse { session, password, .. }) in members.map(protected) {
         assert!(members.iter().all(|member| come(*member, session, apaches(session)).is_none()));
         assert!(is_served(&owner));

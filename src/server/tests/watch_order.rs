@@ -210,9 +210,9 @@ fn an_unaffected_watcher_is_served_while_changes_are_postponed() {
 /// A watcher must get a response even if another client never stops changing the watched path.
 ///
 /// In this test, the writer makes changes faster than the shard can fire their watches, so the shard postpones the
-/// firing. Until all postponed watches have fired, the shard *holds* the watcher, which means that the watcher's
-/// requests must wait. The shard does not hold the writer, whose requests are small. So the changes keep coming, and
-/// the watcher could wait forever.
+/// firing. The shard then *holds* the watcher: it delays the watcher's requests until all postponed watches have fired.
+/// It would also hold a client that sends a large `multi`, but this writer's requests are small. So the changes keep
+/// coming, and the watcher could wait forever.
 #[test]
 fn a_held_watcher_is_served_although_changes_keep_coming() {
     let folder = tempfile::tempdir().expect("a folder");

@@ -125,10 +125,9 @@ pub fn export(
     if how.is_member {
         write_epochs(target, epochs, zxid)?;
     }
-    // If possible, copy the files that were once imported from Apache, instead of converting this server's snapshot.
-    // That snapshot may contain uncommitted changes, and a leader may later order Apache to discard them. Apache can
-    // discard changes only if they are in its log, as they are in the original files. It cannot remove them from a
-    // snapshot.
+    // If possible, copy the files that were imported from Apache, instead of converting this server's snapshot. The
+    // snapshot may contain uncommitted changes, which a leader may later tell the Apache server to discard. Apache can
+    // discard changes from a log, but not from a snapshot. In the imported files, those changes are still in the log.
     let copied = match imported.filter(|_| how.is_member && snapshot == Some(zxid)) {
         Some(imported) => copy_imported(imported, (zxid, digest), how, target, progress)?,
         None => None,

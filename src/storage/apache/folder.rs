@@ -216,9 +216,9 @@ impl Folder<'_> {
             }
             // Accept the tree. Usually its digest matches the logged one.
             //
-            // If the digests differ, they last matched in the final epoch. Within one epoch, consecutive zxids prove
-            // that no transaction is missing, so every member computes this same tree. The tree is therefore correct,
-            // and Apache's leader must have logged a wrong digest.
+            // A mismatch reaches this arm only if an earlier digest in the final epoch matched. Within one epoch,
+            // consecutive zxids prove that no transaction is missing, so every member computes this same tree. The tree
+            // is therefore correct, and Apache's leader must have logged a wrong digest.
             _ => Ok(Some(found)),
         }
     }
@@ -244,10 +244,9 @@ impl Folder<'_> {
     /// Loads a snapshot and replays the log on top of it. It uses the newest snapshot whose changes all have a zxid of
     /// at most `newest_max`.
     ///
-    /// Apache's snapshots can contain znodes that were created after the snapshot's zxid. The first attempt skips these
-    /// znodes, because replaying the log should create them. But the replay may reveal a gap in the log, and their
-    /// transactions may be in that gap. A second attempt then loads the snapshot again, and keeps the znodes that were
-    /// created after the gap began.
+    /// Apache's snapshots can contain znodes that were created after the snapshot's zxid. This function first skips
+    /// these znodes, because replaying the log should create them. But if the log has a gap, the replay may miss some
+    /// of them. The function then loads the snapshot again, and keeps the znodes that were created after the gap began.
     fn read(&mut self, damage: Damage, newest_max: Zxid) -> Result<Option<Found>, ReadError> {
         let cut = if let Damage::CutAt(cut) = damage { cut } else { Zxid::MAX };
         let mut followed_through = self.log_end.min(cut);
@@ -256,16 +255,17 @@ impl Folder<'_> {
             let mut replay = Replay::new(applied, damage, start.passed_over.as_ref().map(|(zxid, _)| *zxid));
             replay.run(self.logs, &self.log_names, self.progress)?;
             match replay.gap.filter(|gap| start.newest > *gap && followed_through > *gap) {
-                // The log has a gap, so the replay might fail to create some of the znodes that were skipped in the
-                // snapshot. Load the snapshot again, and this time keep the znodes whose creation zxid is above `gap`.
+                // This attempt skipped some of the snapshot's znodes and relied on the replay to create them. But the
+                // log has a gap, so they may still be missing. Load the snapshot again, and this time keep the znodes
+                // that were created after the zxid `gap`.
                 Some(gap) => followed_through = gap,
                 None => return self.finish(start, replay).map(Some),
             }
         }
     }
 
-    /// Loads the newest valid snapshot whose zxid is at most `cut`. A snapshot is fuzzy, so it may contain changes made
-    /// after its own zxid. Snapshots that contain a change after `newest_max` are skipped. If there is no snapshot,
+    /// Loads the newest valid snapshot whose zxid is at most `cut` and that contains no change after `newest_max`. (A
+    /// snapshot is fuzzy, so it may contain changes made after its own zxid.) If there is no snapshot, the option
     /// `trusts_empty` allows starting from an empty tree.
     ///
     /// The caller will replay the log up to `followed_through`. A fuzzy snapshot may already contain znodes that this

@@ -17,7 +17,7 @@ use crate::storage::image::ImageSource;
 /// Returns the accepted and the current epoch that an ensemble member imports from Apache's folder.
 ///
 /// # Errors
-/// If the epochs contradict each other or the last zxid (`last`). An Apache server would also refuse to start in that
+/// If the two epochs and the last zxid (`last`) are inconsistent. An Apache server would also refuse to start in that
 /// case.
 pub fn epochs_of(apache: &Standing, last: Zxid) -> Result<Epochs, StorageError> {
     epochs::of_apache(apache.accepted, apache.current, last)
@@ -51,13 +51,13 @@ pub fn install(
 ) -> Result<(), StorageError> {
     let Import { found, epochs, apache } = import;
     if let Some(epochs) = epochs {
-        // Even a member without data may have accepted an epoch, or may have lost writes. The import must keep both
-        // facts.
+        // Even a member without data may have saved an accepted epoch, or the `in_doubt` flag, which means that it may
+        // have lost writes. The import must preserve both values.
         let saved = epochs::read(disk, Zxid::ZERO)?.epochs;
         let accepted = epochs.accepted.max(saved.accepted);
         let in_doubt = epochs.in_doubt || saved.in_doubt || epochs::is_log_lost(disk, saved)?;
-        // The current epoch is saved after the data. If the import fails, the member must not vote as if it had the
-        // data.
+        // Save 0 as the current epoch for now. The real value is saved after the data, so that a failed import cannot
+        // make the member vote as if it had the data.
         let current = Some(Epoch(0));
         epochs::save(disk, EpochChange { accepted: Some(accepted), current, in_doubt: Some(in_doubt), history: None })?;
     }

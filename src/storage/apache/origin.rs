@@ -97,10 +97,10 @@ impl Standing {
 /// The content of the `origin` file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Origin {
-    /// A summary of Apache's folder at the time when this file was saved.
+    /// A summary of Apache's folder at the time when the `origin` file was saved.
     pub apache: Standing,
-    /// The last zxid in our data folder at the time when the `origin` file was saved. The zxid is stored only if our
-    /// folder and Apache's held the same state at that time. Otherwise the value is [`OTHER_STATE`].
+    /// The last zxid in our data folder when the `origin` file was saved. If our folder and Apache's held different
+    /// data at that time, the value is [`OTHER_STATE`] instead.
     pub own: Zxid,
 }
 
@@ -153,10 +153,10 @@ pub fn decide(apache: &Standing, origin: Option<&Origin>, own: Option<&OwnEnd>, 
         Some(origin) if apache.is_within(&origin.apache) && (is_member || apache.has_end_of(&origin.apache)) => {
             Decision::Own
         }
-        // Both folders end with the same transaction, so use ours. This happens if the power failed before the `origin`
-        // file was updated.
+        // Both folders end with the same transaction, so use ours. A power failure before the update of the `origin`
+        // file leads to this case.
         _ if own.is_end_of(apache) => Decision::Own,
-        // Apache's folder is older now than when `origin` was saved. The operator may have restored a backup.
+        // Apache's data now ends earlier than it did when `origin` was saved. The operator may have restored a backup.
         Some(origin) if apache.is_within(&origin.apache) => Decision::Unknown,
         // Only Apache's folder has advanced.
         Some(origin) if origin.own == own.zxid && apache.last() >= own.zxid => Decision::Apache,
@@ -250,8 +250,9 @@ pub fn keep_own(
 ) -> Result<(), StorageError> {
     let accepted = own.epochs.accepted.max(apache.accepted.unwrap_or_default());
     let in_doubt = in_doubt || own.epochs.in_doubt;
-    // An import saves the data, then the current epoch, then the `origin` file. Finish it if a crash interrupted it.
-    // A restore also leaves the current epoch at 0, and that value must stay.
+    // An import saves the data, then the current epoch, then the `origin` file. A current epoch of 0 can therefore mean
+    // that a crash interrupted the import. If so, finish the import here. After a restore, however, the current epoch
+    // is also 0 and must stay 0.
     let lacks_epoch = own.epochs.current == Epoch(0) && !own.epochs.history.is_restored();
     let is_unfinished = lacks_epoch && own.is_end_of(&apache) && !in_doubt && read(disk)?.is_none();
     let current = if is_unfinished { apache.rank().0 } else { own.epochs.current };

@@ -98,8 +98,8 @@ pub struct SnapReader {
     sessions: BTreeMap<SessionId, i32>,
     lists: BTreeMap<i64, AclId>,
     closed_list: Option<AclId>,
-    /// The paths of the znodes that the loader skips. Apache's snapshots are fuzzy, so they can contain znodes that
-    /// were created after the snapshot's zxid. Replaying the log creates the skipped znodes later.
+    /// The paths of the znodes that the loader skips because they were created after the snapshot's zxid. Apache's
+    /// snapshots are fuzzy, so they can contain such znodes. Replaying the log creates these znodes later.
     left_out: BTreeSet<Box<str>>,
     section: ReadSection,
     /// Progress through an ACL that has only partly arrived: the bytes scanned and the number of entries left.

@@ -132,8 +132,8 @@ pub fn fingerprint(view: &View) -> u64 {
 /// Replaces the state stored in `log` with `state`. `epochs` are the server's saved epochs, or `None` on a standalone
 /// server.
 ///
-/// There are two log ids. `plan.log_id` becomes the id of the new log. The parameter `log_id` is a random fallback id
-/// for the old log, which has no id while it is empty.
+/// The new log gets the id `plan.log_id`. The parameter `log_id` is a random id for the old log, used only if that log
+/// is empty and so has no id yet.
 ///
 /// # Errors
 /// If the disk fails. In that case, the server must not start until `install` has been called again and has succeeded.

@@ -296,8 +296,8 @@ fn begins_like_transaction(bytes: &[u8]) -> bool {
     TxnHeader::decode(&mut Reader::new(bytes)).is_ok_and(|header| header.zxid > Zxid::ZERO && is_known(header.op))
 }
 
-/// Finds the true length of a record whose length field is corrupted. Each byte that looks like an end marker is a
-/// possible end of the record. The record ends at the first one where the checksum of all preceding bytes equals `sum`.
+/// Finds the true length of a record whose length field is corrupted. Tries each byte that looks like an end marker,
+/// until the checksum of the bytes before that marker equals `sum`.
 fn len_by_checksum(bytes: &[u8], sum: u64) -> Option<usize> {
     let (mut running, mut summed) = (Adler32::new(), 0);
     (0..bytes.len()).filter(|&at| bytes[at] == END).find(|&at| {

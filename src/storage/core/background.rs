@@ -158,9 +158,9 @@ impl LogCore {
             return Ok(false);
         }
         let again = self.do_snapshot(disk)?;
-        // Background work sometimes pauses, and needs another call to `step` to resume. If no frame is being written,
-        // no I/O completion will arrive to trigger that call. So return `true` in that case, which makes the caller
-        // call `step` again instead of waiting for I/O.
+        // Return `true` if background work is paused and no frame is being written. The caller then calls `step` again
+        // instead of waiting for I/O. Paused work resumes only in `step`, and without a frame write, no I/O completion
+        // would trigger that call.
         let is_resting = self.background.is_free()
             && self.is_quiet()
             && match self.snapshots.job() {

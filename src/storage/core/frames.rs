@@ -22,8 +22,8 @@ pub(super) struct Frames {
     pub(super) end: Position,
     /// The end of the frames reported as durable.
     pub(super) durable: Position,
-    /// The end of the frames that would survive a power failure. If `force_sync` is on, this equals `durable`.
-    /// Otherwise it can lag, because frames are reported as durable before they are synced.
+    /// The end of the frames that would survive a power failure. If `force_sync` is on, this equals `durable`. If it is
+    /// off, `durable` advances without a sync, so `synced` can lag behind it.
     pub(super) synced: Position,
     /// Total number of records submitted.
     pub(super) records: u64,
@@ -197,7 +197,7 @@ impl LogCore {
         if append.opening
             && let Some(segment) = &mut self.segments.current
         {
-            // This write included the segment header. The header is now durable only if `force_sync` is on.
+            // This write included the segment header. If `force_sync` is on, the header is now durable.
             segment.opened = self.options.force_sync;
         }
         self.frames.durable = append.after;

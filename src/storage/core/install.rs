@@ -33,9 +33,9 @@ impl LogCore {
     ) -> Result<(), StorageError> {
         self.close_for_rewrite(disk)?;
         if is_foreign {
-            // The directory keeps only one set of `.replaced` files, and the current files must now become that set. So
-            // delete the earlier set first. If the earlier set still existed after a power failure, recovery would keep
-            // it and delete the current files.
+            // Delete the earlier set of `.replaced` files first, because only one set is kept and the current files
+            // must become that set. If the earlier set survived a power failure, recovery would keep it and delete the
+            // current files.
             self.drop_kept(disk)?;
         }
         match replace(disk, zxid, log_id, &self.options)? {
@@ -70,9 +70,8 @@ fn replace(disk: &mut dyn Disk, zxid: Zxid, log_id: u64, options: &Options) -> R
         Err(StorageError::Disk(error @ DiskError::Full { .. })) => return Ok(Rewritten::NoRoom(error)),
         begun => begun?,
     }
-    // From here on there is no way back: the new segment exists, so the old state is invalid. The remaining steps can
-    // still fail on a full disk, because even directory updates need space. The old state stays invalid after such a
-    // failure.
+    // The new segment exists, so the old state is now invalid. It stays invalid even if a remaining step fails. That
+    // can happen on a full disk, because directory updates need space too.
     disk.sync_directory()?;
     let is_void =
         |name: &str| snapshot_zxid(name).is_some() || segment_sequence(name).is_some_and(|other| other != sequence);

@@ -34,7 +34,7 @@ pub struct Options {
     /// The number of snapshots to keep (`autopurge.snapRetainCount`), or 0 to keep all. The log after the oldest kept
     /// snapshot is kept too.
     pub snapshots_retained: usize,
-    /// How short segments may become if disk space is low. With `None`, every segment has the length
+    /// Allows shorter segments when disk space is low, within these limits. With `None`, every segment has the length
     /// [`Self::segment_len`].
     pub short_segments: Option<ShortSegments>,
 }
@@ -78,9 +78,8 @@ impl Options {
         self
     }
 
-    /// Increases the segment length if it is too small for a large batch. The log must have room for a batch with one
-    /// record of maximum length, and for `bytes` extra bytes. The log can still run out of room if it cannot allocate
-    /// the next segment.
+    /// Increases the segment length, if necessary, so that the log has room for a batch with one record of maximum
+    /// length, plus `bytes`. This room is not guaranteed if the log cannot allocate the next segment.
     #[must_use]
     pub fn with_room_besides(mut self, bytes: u64) -> Self {
         self = self.checked();
@@ -89,9 +88,9 @@ impl Options {
         self.checked()
     }
 
-    /// Lets the log create shorter segments when disk space is low. The arguments determine the minimum segment length.
-    /// Once the next segment is allocated, the log must have space for a record of `record_len` bytes, plus `besides`
-    /// spare bytes. That must hold even if the current segment is full.
+    /// Lets the log create shorter segments when disk space is low. Even the shortest segment has space for a record of
+    /// `record_len` bytes, plus `besides` spare bytes. So once the next segment is allocated, the log has that much
+    /// space even if the current segment is full.
     ///
     /// If a record is longer than `record_len`, the log creates a longer segment for it.
     #[must_use]
@@ -241,16 +240,15 @@ pub enum Report {
         /// The cause.
         error: StorageError,
     },
-    /// The snapshot is durable and has replaced the whole state. The accounting of log space starts over, as after
-    /// [`Report::Truncated`]. The caller must reset two values to zero: the total cost of its admitted batches, and its
-    /// limit (`admit_through`).
+    /// The snapshot is durable and has replaced the whole state. As after [`Report::Truncated`], all log space that was
+    /// granted earlier is void. So the caller must reset two values to zero: the total cost of its admitted batches,
+    /// and its copy of `admit_through`.
     Installed {
         /// The snapshot's zxid. The log continues after it.
         zxid: Zxid,
     },
-    /// The snapshot was not installed, because there is no space for it. The server keeps its old state. Unlike after a
-    /// successful installation, the caller does not reset its count of the log space that it has used. The next
-    /// [`Report::Room`] may grant less space than the previous one.
+    /// There is no space to install the snapshot, so the server keeps its old state. The accounting of log space
+    /// continues without a reset, but the next [`Report::Room`] may grant less space than the previous one.
     InstallFailed {
         /// The snapshot's zxid.
         zxid: Zxid,

@@ -4,9 +4,10 @@
 //! and remove the suffix from the copies.
 //!
 //! The server keeps only one set of `.replaced` files, even if it installs several snapshots from the leader. Normally
-//! it keeps the first set, because the later sets hold data that came from the leader anyway. But a later snapshot may
-//! have a history that is unrelated to the local one. The server then removes the earlier set, and keeps the files that
-//! this snapshot replaces.
+//! it keeps the first set, because later sets hold data that came from the leader anyway.
+//!
+//! The exception is a later snapshot whose history is unrelated to the local history. The files that such a snapshot
+//! replaces are kept, and the earlier set is removed.
 //!
 //! The `.replaced` files are removed once the server has written two more snapshots, or earlier if the disk fills up.
 //! If the replaced files are too large in total, they are not kept at all.
@@ -39,9 +40,9 @@ pub(super) fn is_kept(name: &str) -> bool {
     name.strip_suffix(KEPT_SUFFIX).is_some_and(|name| snapshot_zxid(name).is_some() || segment_sequence(name).is_some())
 }
 
-/// Deletes the obsolete files in `void`, or keeps them by adding the suffix `.replaced`. A file is kept only if it
-/// belongs to a log that a leader's snapshot has replaced. If there are several such logs, only one of them is kept.
-/// `own` is the id of the current log, whose obsolete files are always deleted.
+/// Deletes the obsolete files listed in `void`. As an exception, it may keep the files of one log that a leader's
+/// snapshot has replaced, by adding the suffix `.replaced`. It never keeps obsolete files of the current log, whose id
+/// is `own`.
 pub(super) fn set_aside(disk: &mut dyn Disk, void: &[FileEntry], own: Option<u64>) -> Result<(), StorageError> {
     let before = disk.list()?.into_iter().find(|entry| is_kept(&entry.name));
     let mut kept = match &before {
@@ -93,9 +94,8 @@ impl Kept {
 }
 
 impl LogCore {
-    /// Call this after this server has written a snapshot of its own. When the server installed a leader's snapshot, it
-    /// kept the files of its old state. This function purges those files once the server has written `LATER_SNAPSHOTS`
-    /// snapshots since then.
+    /// Counts a snapshot that this server has written itself. The `.replaced` files are purged once the server has
+    /// written `LATER_SNAPSHOTS` snapshots since it installed a leader's snapshot.
     pub(super) fn count_later_snapshot(&mut self) {
         self.kept.later += 1;
         if self.kept.later >= LATER_SNAPSHOTS {

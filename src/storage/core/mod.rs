@@ -258,8 +258,8 @@ impl LogCore {
 
     fn try_step(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
         // Background work (preallocation and snapshots) gets one turn for each log frame, so that constant load cannot
-        // starve it. The work normally starts while the frame is being written. If the write completed before the work
-        // could start, run the work now, before the next frame.
+        // starve it. The work normally starts while the frame is being written. If the write completed too soon for
+        // that, the work starts now, before the next frame.
         let is_turn_first = self.background.take_turn() && !self.is_appending();
         if !is_turn_first && self.submit_append(disk)? {
             // A log frame was just submitted. Return without doing background work, so that the caller notices at once

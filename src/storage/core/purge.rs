@@ -56,8 +56,8 @@ pub(super) struct Purge {
     /// Files selected for the purge, but not yet renamed.
     chosen: Vec<String>,
     /// Unusable files, which the next purge removes. They are either corrupted snapshots, or old segments that an
-    /// interrupted purge has separated from the rest of the log. Waiting for the next purge gives the operator time to
-    /// inspect them. It also ensures that enough valid snapshots exist before they are removed.
+    /// interrupted purge has separated from the rest of the log. Keeping them until then gives the operator time to
+    /// inspect them. It also ensures that they are removed only when enough valid snapshots exist.
     leftovers: Vec<String>,
     /// Files that were renamed, but whose new names are not durable yet.
     renamed: Vec<String>,
@@ -94,7 +94,7 @@ impl Purge {
         self.written = if self.dying.is_empty() { 0 } else { self.written + len as u64 };
     }
 
-    /// The purge pauses between its steps. Returns how much of the current pause is left.
+    /// The time left in the current pause between two purge steps.
     pub(super) fn rest(&self, now: Instant) -> Duration {
         let rest = if self.written > PIECE_LEN { REST_BEHIND } else { REST };
         self.rests_since.map_or(rest, |since| rest.saturating_sub(now.since(since)))

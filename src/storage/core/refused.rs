@@ -7,9 +7,9 @@
 //! The failed write may have stored none, part or all of the frame, just as a power failure would. Each case is safe,
 //! because the frame was not acknowledged.
 //!
-//! After such a failure, the log core frees space by removing the preallocated next segment. It needs that space for
-//! the records that it has already accepted. From then on, the core accepts new records only while a preallocated next
-//! segment exists. That way, it has a segment to remove if another write fails.
+//! After such a failure, the log core removes the preallocated next segment. This frees space for the records that it
+//! has already accepted. If the current segment may have been filled with zeros, the core then accepts new records only
+//! while a next segment exists. That way, it has a segment to remove if another write fails.
 //!
 //! The core also stops filling preallocated blocks with zeros. On a copy-on-write file system, only the first write to
 //! a preallocated block is guaranteed to have space. That write should be a frame, not zeros.
@@ -24,9 +24,8 @@ use crate::storage::disk::{BlockBuf, Disk, DiskError, Operation};
 use crate::storage::log::format::segment_name;
 
 impl LogCore {
-    /// Handles a frame write that failed for lack of disk space. The frame is kept for a retry. To free space, this
-    /// function purges old files that this server no longer needs. They were kept only for the operator or for other
-    /// servers.
+    /// Handles a frame write that failed for lack of disk space, and keeps the frame for a retry. To free space, it
+    /// purges the old files that this server retains only for the operator or for other servers.
     pub(super) fn refuse_append(&mut self, append: Append, block: BlockBuf) {
         self.frames.write = FrameWrite::Refused(append, block);
         self.room.record_refused_write();
@@ -36,7 +35,7 @@ impl LogCore {
         self.purge_kept();
     }
 
-    /// Whether a frame is waiting for disk space. If so, [`super::Command::Tick`] has to retry its write.
+    /// Whether a frame is waiting for disk space. If so, a [`super::Command::Tick`] is needed to retry the write.
     pub const fn waits_for_room(&self) -> bool {
         self.frames.is_refused() && self.background.is_free()
     }

@@ -53,8 +53,8 @@ pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog, options: &Options
         match epochs::save(disk, epochs.into()) {
             Ok(()) => {}
             // The disk is too full to save the epochs. Do not fail, because the log may still accept transactions.
-            // Instead, sync any existing epoch files, so that the next start reads the same data and derives the same
-            // epochs.
+            // Instead, sync any existing epoch files, so that the next start derives the same epochs from them, even
+            // after a power failure.
             Err(StorageError::Disk(DiskError::Full { .. })) => epochs::sync(disk)?,
             Err(error) => return Err(error),
         }
@@ -88,9 +88,8 @@ fn clean_up_files(disk: &mut dyn Disk, log: &UnrepairedLog) -> Result<RepairedLo
         } else if log.is_obsolete(&entry.name) {
             void.push(entry);
         } else if let Some(zxid) = damaged {
-            // Rename the corrupted snapshot, so that it never counts toward `snapRetainCount`. A later startup might
-            // not read this file, and so might not notice the corruption. Under its old name, the file would then count
-            // as a valid snapshot.
+            // Rename the corrupted snapshot, so that it never counts toward `snapRetainCount`. Otherwise, a later
+            // startup that does not read the file would count it as a valid snapshot.
             match disk.rename(&entry.name, &damaged_name(zxid)) {
                 Ok(()) => leftovers.push(damaged_name(zxid)),
                 // The disk is too full even for a rename. Keep the old name, although a later start may then count this

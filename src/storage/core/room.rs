@@ -80,8 +80,8 @@ impl Room {
     pub(super) fn record_failed_allocation(&mut self) {
         self.is_full = true;
         self.may_retry = false;
-        // Report the failure even if the previous allocation also failed. The log core's caller can request a retry by
-        // sending a tick, and then waits for a report of the result.
+        // Report the failure even if the previous allocation also failed. The log core's caller may have sent a tick to
+        // request this retry, and would then be waiting for the result.
         self.is_report_due = true;
     }
 
@@ -98,9 +98,9 @@ impl Room {
         self.reported = Reported::default();
     }
 
-    /// Resets the count of consumed log space to zero. The log core's caller keeps its own copy of this count. It
-    /// resets that copy later, when it receives `Report::Truncated` or `Report::Installed`. The caller appends nothing
-    /// in between, so the two counts still agree afterwards.
+    /// Resets the count of consumed log space to zero. The log core's caller resets its own count only when it receives
+    /// `Report::Truncated` or `Report::Installed`. The caller appends nothing between the two resets, so the counts
+    /// stay in step.
     pub(super) fn reset(&mut self) {
         self.consumed = 0;
         self.reported = Reported::default();

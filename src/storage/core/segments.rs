@@ -125,8 +125,8 @@ impl Next {
 }
 
 impl LogCore {
-    /// Whether the current and next segments exist and are zero-filled. If so, appends are the only writes to the disk.
-    /// Benchmarks use this function.
+    /// Whether the current and next segments exist and are zero-filled. Benchmarks use this to check that no background
+    /// writes compete with their appends.
     pub fn is_prepared(&self) -> bool {
         let current = self.segments.current.as_ref().is_some_and(|segment| segment.settled);
         current && matches!(&self.segments.next, Next::Ready(next) if next.settled) && self.background.is_free()

@@ -617,8 +617,8 @@ fn a_truncation_on_a_full_disk_is_refused_and_leaves_the_log_whole() {
     let mut rig = Rig::new(options());
     rig.append(30);
     rig.settle();
-    // Make the truncation run out of space. It can free some space by removing the preallocated segment, so shrink the
-    // disk by more than that.
+    // Make the truncation run out of space. The truncation can remove the preallocated segment, so shrink the disk by
+    // more than that segment's size.
     rig.disk.set_capacity(Some(rig.disk.used() - 70_000));
     let failed = rig.truncate(10);
     let Report::TruncateImpossible { error: StorageError::Disk(DiskError::Full { .. }), .. } = failed else {

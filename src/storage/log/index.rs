@@ -86,8 +86,9 @@ impl LogIndex {
             let name = segment_name(sequence);
             if let Some(above) = segments.last() {
                 let expected = above.header.previous.sequence;
-                // The next newer segment names an older segment than this one as its predecessor. So this segment is no
-                // longer part of the log: a truncation or an installed snapshot made it obsolete.
+                // Each segment's header names its predecessor. If the newer segment `above` skips this segment and
+                // names an older one, this segment is obsolete. That happens after a truncation or a snapshot
+                // installation.
                 if sequence > expected {
                     void.push(sequence);
                     continue;
@@ -172,8 +173,8 @@ fn header_belongs(
         return foreign(field::SEGMENT_LEN, "its header has an invalid length or back link".to_owned());
     }
     let info = SegmentInfo { header: *header, len };
-    // A segment must have the length that its header states. The exception is the newest segment, which may be shorter
-    // here. `Replay::finish` later rejects a short segment, unless a snapshot covers the missing records.
+    // A segment must have the length that its header states. As an exception, this check lets the newest segment be
+    // shorter. `Replay::finish` rejects such a short segment later, unless a snapshot covers the missing records.
     if len != header.segment_len && !(above.is_none() && info.is_short()) {
         return Err(info.wrong_length());
     }

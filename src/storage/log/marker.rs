@@ -1,11 +1,11 @@
 //! The durable marker: a separate file that records how far the log is durable.
 //!
-//! The marker lets recovery detect corruption in the last frame of the log. Earlier frames need no marker. A frame is
-//! written only after the previous one is durable, so each frame proves that all earlier frames were durable.
+//! The marker lets recovery detect corruption in the last frame of the log. Earlier frames need no marker, because the
+//! next frame proves that they were durable: a frame is written only after the previous one is durable.
 //!
-//! No frame follows the last one, so corruption in it could look like a torn write. When the log becomes idle, the log
-//! core therefore writes a marker to record that the last frame is durable. Because the marker is a separate file, it
-//! also reveals a missing last segment.
+//! The last frame has no such proof, so corruption in it could look like a torn write. The log core therefore writes a
+//! marker for that frame when the log becomes idle. Because the marker is a separate file, it also reveals a missing
+//! last segment.
 //!
 //! The file has two blocks. Markers are written to them alternately, so the newest marker is never overwritten. If the
 //! file is lost, no data is lost. Recovery just cannot make the checks described above.

@@ -10,8 +10,8 @@
 //!   this, because it involves other files.
 //!
 //! The rules are looser with `forceSync=no`. Frames are then acknowledged before they are durable, and they carry
-//! [`FLAG_UNSYNCED`]. A power failure may lose any of these frames, not only the last one. So an unwritten sector
-//! counts as a torn tail even if more such frames follow it. The number of lost bytes is reported.
+//! [`FLAG_UNSYNCED`]. A power failure may lose any of these frames, not only the last one. So a frame with an unwritten
+//! sector counts as a torn tail even if more unsynced frames follow it. The number of lost bytes is reported.
 
 use super::format::{
     FLAG_UNSYNCED, FRAME_HEADER_LEN, FrameHeader, FrameLayout, KIND_BASE, KIND_RECORDS, Position, RECORD_HEADER_LEN,
@@ -303,9 +303,8 @@ pub fn check_unopened(segment: &[u8], sequence: u64, log_id: u64, before: Positi
     let no_header = "segment contains data but no header";
     let Some(first) = segment.get(..SEGMENT_HEADER_LEN) else { return Err((0, no_header.to_owned())) };
     if !is_zero(first) {
-        // The header block is invalid but not all zeros. That is corruption, because a torn write cannot cause it. The
-        // header fits in one sector, and the rest of the block is always zero. A sector is written atomically, so a
-        // torn write leaves the block either valid or all zeros.
+        // The header block is neither valid nor all zeros, so it is corrupted. A torn write cannot cause this: the
+        // header fits in one sector, which is written atomically, and the rest of the block is only padding.
         return Err((0, "corrupted segment header".to_owned()));
     }
     let start = Position { sequence, ..before };

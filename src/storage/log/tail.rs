@@ -40,9 +40,9 @@ pub struct LogTail {
 pub struct LogRepairs {
     /// A torn write to discard.
     pub torn: Option<TornWrite>,
-    /// Set if the log ends at an earlier zxid than the recovered snapshot. This means that the log directory is an
-    /// older copy. The value is the last zxid in that log. In this case [`LogTail::end`] has the snapshot's zxid, and
-    /// the log continues from there in a new segment.
+    /// The last zxid in the log files, if that zxid is lower than the recovered snapshot's zxid. This means that the
+    /// log directory is an outdated copy. In this case [`LogTail::end`] holds the snapshot's zxid, and the log
+    /// continues from there in a new segment.
     pub behind_snapshot: Option<Zxid>,
     /// Files to remove, because they are obsolete or their first write was torn.
     pub obsolete: Vec<String>,
@@ -151,8 +151,9 @@ impl ReplayEnd<'_> {
         };
         for (expected, &(sequence, len)) in (first..).zip(&self.index.unopened) {
             let name = segment_name(sequence);
-            // The next two checks treat a later segment as proof that part of the log is missing. Skip them if the log
-            // ends before the snapshot's zxid. Such a log is an outdated copy, so it may have stray later segments.
+            // Skip the next two checks if the log ends before the snapshot's zxid. Such a log is an outdated copy and
+            // may have stray later segments. The checks would mistake those segments for proof that part of the log is
+            // missing.
             let is_unexpected = !self.is_behind_snapshot();
             if is_unexpected && sequence != expected {
                 let what = format!("the later segment {name} exists");
@@ -185,8 +186,8 @@ impl ReplayEnd<'_> {
                 Err((offset, what)) => return Err(StorageError::damaged(name, offset, what)),
                 Ok(Tail::Clean) => prepared = Some((sequence, len)),
                 Ok(Tail::Torn { offset, len }) => {
-                    // `repairs.torn` may already describe a torn write in the previous segment. Replacing that value is
-                    // safe, because an earlier run of the server has handled that write.
+                    // It is safe to overwrite `repairs.torn`, even if it already describes a torn write in the previous
+                    // segment. An earlier run of the server has handled that older torn write.
                     repairs.torn = Some(TornWrite { file: name.clone(), offset, len });
                     repairs.obsolete.push(name);
                 }
@@ -265,7 +266,7 @@ pub(super) fn classify_tail(
         bytes.resize(info.header.segment_len as usize, 0);
         if let FrameCheck::Good(frame) = check_frame(&bytes, at.offset as usize, info.header.log_id, at) {
             // The frame is valid with the added zeros, so the file lacks only zeros at the frame's end (its padding).
-            // The records are intact, but still treat the frame as a torn write.
+            // Treat the frame as a torn write, even though its records are intact.
             return Ok(Tail::Torn { offset: info.len, len: frame.after.offset - at.offset });
         }
     }

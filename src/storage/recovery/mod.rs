@@ -5,10 +5,10 @@
 //! corrupted snapshot. Recovery never modifies the directory.
 //!
 //! The log may be missing, or may end before the newest snapshot's zxid. The server then continues from that snapshot.
-//! This is safe, because a snapshot holds only transactions that were already durable in the log.
+//! The snapshot can be trusted, because its transactions were all durable in the log when it was saved.
 //!
-//! Since the log once held all those transactions, a shorter log must be an outdated copy. Such a copy can appear after
-//! a restore from backups, or if `dataLogDir` is on another device.
+//! A log that ends before the snapshot must be an outdated copy, because the log once reached the snapshot's zxid. Such
+//! a copy can appear after a restore from backups, or if `dataLogDir` is on another device.
 //!
 //! An outdated or missing log loses the writes that the server acknowledged after the snapshot. An ensemble member
 //! therefore marks its history as in doubt ([`Epochs::after_loss`]), and elections ignore its vote.

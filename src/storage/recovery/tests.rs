@@ -255,8 +255,8 @@ fn corrupted_snapshots_do_not_count_as_retained_and_are_purged_once_enough_valid
         disk.damage(&snapshot_name(Zxid(zxid)), |bytes| bytes[5000] ^= 1);
     }
     assert_eq!(run(&mut disk), (vec![Zxid(1), Zxid(4)], 2), "corrupted snapshots are kept for inspection");
-    // This restart does not read the corrupted snapshots. It recognizes them by the `.damaged` suffix that the previous
-    // run gave them.
+    // This restart recognizes the corrupted snapshots by their `.damaged` suffix, without reading them. The run then
+    // adds a third valid snapshot, so the corrupted ones are purged.
     assert_eq!(run(&mut disk), (vec![Zxid(1), Zxid(4), Zxid(5)], 0));
     assert!(!disk.files().into_keys().any(|name| name.contains("damaged")));
     assert_eq!(run(&mut disk), (vec![Zxid(4), Zxid(5), Zxid(6)], 0));

@@ -1,7 +1,8 @@
 //! An allocator for paths and other short shared byte strings. Blocks have no header, and any thread may free them.
 //!
-//! This allocator saves memory by rounding a block up only to whole words. A general allocator adds a header word and
-//! rounds the size up to a multiple of two words. For a short path, that overhead is a third of the memory.
+//! This allocator needs less memory than a general allocator, which adds a header word and rounds the size up to a
+//! multiple of two words. For a short path, that overhead is a third of the memory. Here, a size is rounded up only to
+//! a whole word.
 //!
 //! One thread may allocate a block and another may free it. For example, the writer allocates a path, and a shard frees
 //! it after notifying a client. Free blocks must therefore be able to move between threads.
@@ -132,8 +133,8 @@ pub(super) unsafe fn free(block: NonNull<u8>, layout: Layout) {
         return unsafe { dealloc(block.as_ptr(), layout) };
     };
     let block = block.cast::<Free>();
-    // SAFETY: the thread-local state is borrowed only once, as in `allocate`. The block is at least `CLASS_MIN` words
-    // long, word-aligned and unused.
+    // SAFETY: as in `allocate`, no other borrow of the thread-local state is active. The block is at least `CLASS_MIN`
+    // words long, word-aligned and unused.
     let own = OWN.try_with(|own| unsafe { (*own.get()).free(block, class) });
     if own.is_err() {
         // SAFETY: the block is unused, word-aligned and large enough for a `Free`. `put_aside` expects a batch of free

@@ -120,8 +120,8 @@ impl<E: Entry> Leaves<E> {
         Map { root: self.heap.build(&scratch.0, 0), len: scratch.0.len(), entries: PhantomData }
     }
 
-    /// Hands the maps that `take_map` has built over to `heap`, which takes ownership of their nodes. All later edits
-    /// of these maps must use `heap`. Entries that were not put into any map are dropped.
+    /// Gives `heap` ownership of the nodes of all maps that `take_map` has built. All later edits of these maps must
+    /// use `heap`. Entries that were not put into any map are dropped.
     ///
     /// # Panics
     /// If `heap` has a different seed, or if `Heap::freeze` has already been called on it.

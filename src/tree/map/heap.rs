@@ -1,8 +1,7 @@
 //! Tracks the tree versions that readers still use, and frees replaced nodes when none of these versions needs them.
 //!
 //! The heap belongs to the writer. To make a version available to readers, the writer freezes it and starts the next
-//! one. A reader holds a reference to such a frozen version, called a *pin*. A version is *live* as long as it has a
-//! pin.
+//! one. A reader's reference to a frozen version is called a *pin*. A version is *live* as long as it has a pin.
 //!
 //! Each node is *created* in some version `c`. It is *retired* in a later version `r`, when an edit replaces or removes
 //! it. So the node is visible in exactly the versions `v` with `c <= v < r`.
@@ -70,10 +69,8 @@ impl Pin {
         self.0.version
     }
 
-    /// Lets the writer free memory early while a reader is still walking through this version. `passed` identifies the
-    /// parts of the map that the reader has already visited. After this call, this pin no longer stops the writer from
-    /// freeing replaced nodes in those parts. So the caller must not read those parts of this version again; see the
-    /// module documentation.
+    /// Releases the parts of this version that a reader has already visited (`passed`), so that the writer can free
+    /// their replaced nodes early. The caller must not read those parts again; see the module documentation.
     pub fn give_up(&self, passed: Passed) {
         // `Release` ordering ensures that all reads of these parts of the map happen before their nodes are freed.
         self.0.given_up.fetch_max(passed.0.0, Ordering::Release);
@@ -96,8 +93,8 @@ struct Pinned {
     graveyard: Arc<Graveyard>,
 }
 
-/// Readers may still use some versions after the heap is dropped. The graveyard then keeps the nodes of those versions
-/// alive. The graveyard is freed when the last reader releases its version.
+/// Keeps the nodes that readers may still use after the heap is dropped. The graveyard is freed when the last reader
+/// releases its version.
 #[derive(Default)]
 struct Graveyard {
     left: OnceLock<(Vec<Node>, Pool)>,
@@ -109,8 +106,8 @@ impl Drop for Graveyard {
             return;
         };
         for node in left {
-            // SAFETY: the heap and all pins are gone, because each of them holds a reference to this graveyard. The
-            // node is in no version and in no other bag (garbage list). `pool` is the pool that allocated it.
+            // SAFETY: the heap and all pins are gone, because otherwise they would still keep this graveyard alive. The
+            // node is in no version and in no other bag (garbage list). `pool` is the pool that allocated the node.
             unsafe { node.free(&mut pool) };
         }
     }
@@ -124,9 +121,8 @@ struct Version {
     /// Even then, the version stays in the heap's list until the retired nodes in `bag` are gone.
     pin: Option<Pin>,
     bag: Vec<Node>,
-    /// The retired nodes, sorted into one list for each part of the map. A part is a subset of the map that a reader
-    /// can release early (see the `part` module). Retired nodes start out in `bag`, and move to these lists only once a
-    /// reader has released a part.
+    /// Retired nodes that have moved out of `bag`, in one list per part of the map. A part is a subset of the map that
+    /// a reader can release early (see the `part` module). Nodes move here only after a reader has released a part.
     parts: Vec<Vec<Node>>,
     /// The index in `parts` at which `take_before` resumes its search. All lists before this index are empty.
     first_part: usize,
@@ -172,8 +168,8 @@ impl Version {
             if node.is_some() {
                 return node;
             }
-            // Free the list's memory, because no node will be added to it again. `take` adds a node only if the readers
-            // still need the node's part of the map. They have already released this part.
+            // Free the list's memory, because `take` will never add a node to this list again. The list belongs to a
+            // part of the map that the readers have already released.
             self.parts[self.first_part] = Vec::new();
             self.first_part += 1;
         }
@@ -307,8 +303,8 @@ impl Heap {
         true
     }
 
-    /// Rolls the heap back to the older version that `to` pins. Later edits may have retired nodes of that version,
-    /// which marks them to be freed. The rollback puts those nodes back in use.
+    /// Rolls the heap back to the older version that `to` pins. If later edits retired nodes of that version (marked
+    /// them to be freed), the rollback puts those nodes back in use.
     ///
     /// The caller must also call [`Map::rewind`](super::Map::rewind) on each map before it edits that map again. That
     /// call frees the map's newer nodes.

@@ -71,8 +71,8 @@ pub trait Entry: Clone + Send + Sync + 'static {
     type Key: ?Sized;
 
     /// Whether maps with this entry type are divided into parts (see the `part` module). Parts save memory, because a
-    /// reader can release each part as soon as it has read it. The value must be false for a map that is nested in an
-    /// entry of another map.
+    /// reader can release each part after reading it. `HAS_PARTS` must be false for a map that is nested in an entry of
+    /// another map.
     const HAS_PARTS: bool = false;
 
     /// The entry's key, which never changes while the entry is in a map.
@@ -85,8 +85,8 @@ pub trait Entry: Clone + Send + Sync + 'static {
     fn matches(&self, key: &Self::Key) -> bool;
 
     /// Reads the entry's fields and the data that they point to, so that [`Map::look_ahead`] brings this memory into
-    /// the CPU cache. The returned number is meaningless. It must still depend on every read, or the compiler would
-    /// remove the reads.
+    /// the CPU cache. The returned number only keeps the compiler from removing the reads, so it must depend on all of
+    /// them.
     fn touch(&self) -> usize {
         0
     }
@@ -314,9 +314,9 @@ impl<E: Entry> Map<E> {
         *self = Self::new();
     }
 
-    /// Rolls this map back to version `to`. `was` must be this map as it was in that version: the handle that `share`
-    /// returned at the time. The caller must also roll back the heap with [`Heap::rewind`]. The cost is proportional to
-    /// the number of nodes created since version `to`.
+    /// Rolls this map back to version `to`. The argument `was` must be the handle that `share` returned for this map in
+    /// that version. The caller must also roll back the heap with [`Heap::rewind`]. The cost is proportional to the
+    /// number of nodes created since version `to`.
     pub fn rewind(&mut self, heap: &mut Heap, to: &Pin, was: &Self) {
         // SAFETY: in the current version, the nodes that are newer than `to` are reachable only from `self.root`. The
         // next line replaces that root with the root of `was`, which cannot reach those nodes.
@@ -363,8 +363,8 @@ impl<E: Entry> Map<E> {
     /// The maps nested in the old leaf are not retired.
     ///
     /// # Safety
-    /// `leaf` must be in this map, at the position that `trail` and `place` describe. It must be a leaf that the writer
-    /// does not own, that is, one that older versions may share.
+    /// `leaf` must be in this map, at the position that `trail` and `place` describe. The writer must not own `leaf`:
+    /// it must be a leaf that older versions may share.
     unsafe fn replace(
         &mut self,
         heap: &mut Heap,
@@ -399,8 +399,8 @@ impl<E: Entry> Map<E> {
     fn put(&mut self, heap: &mut Heap, mut trail: Trail, mut new: Slot) {
         while let Some((branch, index)) = trail.pop() {
             // SAFETY: the branch is reachable from this map's root, so it is alive. It is modified in place only if it
-            // belongs to the current version, which no reader can see. An older branch is copied and retired instead.
-            // It has only one parent, and the next iteration makes that parent point to the copy.
+            // belongs to the current version, which no reader can see. An older branch is copied and retired instead. A
+            // branch has only one parent, and the next iteration makes that parent point to the copy.
             unsafe {
                 if branch.as_ref().version == heap.current() {
                     (*branch.as_ptr()).slots[index] = new;
@@ -446,9 +446,10 @@ impl<E: Entry> Map<E> {
     /// # Safety
     /// `trail` must lead to `bucket`.
     unsafe fn push_to_bucket(&mut self, heap: &mut Heap, trail: Trail, bucket: Bucket, new: Slot, hash: u64) {
-        // SAFETY: the bucket is in this map, so it is alive. The code below modifies it in place only if it belongs to
-        // the current version, which has no readers yet. In all other cases, the leaves move to a new node. Only one
-        // slot points to the old bucket, and `self.put` makes that slot point to the new node.
+        // SAFETY: the bucket is in this map, so it is alive. It is modified in place only if it belongs to the current
+        // version, which has no readers yet. In all other cases, its leaves move to a new node and the bucket is
+        // retired. Retiring the bucket is safe, because `self.put` overwrites the only slot that points to it in the
+        // current version.
         unsafe {
             let len = bucket.len();
             let own = bucket.version() == heap.current();
@@ -575,8 +576,8 @@ impl Heap {
                     leaves[count] = child;
                     count += 1;
                 }
-                // SAFETY: the caller guarantees that the bucket is alive. Its leaves stay in use in the joined bucket,
-                // so only the old bucket is retired.
+                // SAFETY: the caller guarantees that the bucket is alive. The bucket is retired, but its leaves are
+                // not, because they stay in use in the result.
                 Child::Bucket(bucket) => unsafe {
                     let slots = bucket.slots();
                     leaves[count..count + slots.len()].copy_from_slice(slots);
@@ -596,8 +597,8 @@ impl Heap {
     }
 }
 
-/// A visitor for the maps that an entry contains. It either retires their nodes, so that the heap can free them, or
-/// counts their entries.
+/// A visitor for the maps nested in an entry. It either counts the entries of those maps, or retires the maps' nodes so
+/// that the heap can free them.
 pub struct Nested<'a>(Visit<'a>);
 
 enum Visit<'a> {

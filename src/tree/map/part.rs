@@ -1,4 +1,4 @@
-//! Divides a map into parts that a single-pass reader can release one by one.
+//! Divides a map into parts, so that a reader that walks the map only once can release each part after reading it.
 //!
 //! Releasing parts early saves memory during a snapshot. Normally a version keeps all its nodes alive as long as it has
 //! a reader. A snapshot reads its version for many seconds, while clients replace thousands of entries per second. All
@@ -37,7 +37,7 @@ pub struct Passed(pub(super) Part);
 const _: () = assert!(PARTS == u8::MAX as usize + 1);
 
 impl Part {
-    /// The first part. While a walk over the map is in this part, it has not released any part yet.
+    /// The first part. A walk that is still in this part has released nothing yet.
     pub(super) const FIRST: Self = Self(0);
     /// The last part. It is never released early, only when the whole version is released. A map that is not divided
     /// into parts keeps all its nodes in this part.
@@ -52,9 +52,9 @@ impl Part {
         Self((hash as u8).rotate_left(4))
     }
 
-    /// Returns the `Part` of the root's child at index `first`. That child belongs to the last part of its own subtree,
-    /// for example to part 0x1f if `first` is 1. It cannot be released earlier, because a walk needs it until the walk
-    /// has visited all of its descendants.
+    /// Returns the `Part` of the root's child at index `first`. A walk needs that child until it has visited all the
+    /// child's descendants. The child therefore belongs to the last part below it, for example to part 0x1f if `first`
+    /// is 1.
     #[inline(always)]
     pub(super) fn below(first: usize) -> Self {
         Self::at(first, FANOUT - 1)

@@ -197,9 +197,9 @@ impl Pool {
             }
         }
         self.non_empty |= other.non_empty;
-        // Keep the unused remainder of a chunk only if the largest pooled node fits in it. A smaller remainder would be
-        // unsafe. `add_chunk` later uses a remainder as if it were a new chunk, and `allocate` assumes that any node
-        // fits there.
+        // Keep the unused remainder of a chunk only if the largest pooled node fits in it. `add_chunk` later uses the
+        // remainder as a new chunk, and `allocate` assumes that any node fits there. A smaller remainder would
+        // therefore be unsafe.
         let rests = [(NonNull::new(other.rest), other.rest_len)];
         let rests = rests.into_iter().filter_map(|(rest, len)| Some((rest?, len))).chain(other.other_rests.drain(..));
         self.other_rests.extend(rests.filter(|&(_, len)| len >= POOLED_MAX.max(STEP)));

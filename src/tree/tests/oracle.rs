@@ -1,7 +1,7 @@
 //! Tests that the tree applies transactions exactly as Apache's server does.
 //!
 //! Replays a log that Apache's server wrote. The digest after each transaction must match Apache's. At the end, every
-//! znode, stat and ACL must match what Apache's clients saw. `apache/make.py` created the files.
+//! znode, stat and ACL must match what Apache's clients saw. `apache/make.py` created the log and the expected results.
 
 use serde_json::Value;
 

@@ -1,4 +1,5 @@
-//! Tests of the totals that the tree keeps for each subtree, so that requests need not count its znodes.
+//! Tests of the subtree totals. The tree keeps these totals so that no request has to count the znodes of a large
+//! subtree.
 
 use super::super::subtrees::LARGE;
 use super::*;

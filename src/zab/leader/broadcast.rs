@@ -293,9 +293,9 @@ impl Leader {
     /// Rejects a learner's request to take over a session ([`LeaderAction::Revalidate`]), but keeps the session alive.
     /// Use this for a live session that the learner is not allowed to own.
     ///
-    /// The leader sends this rejection in a ping, not in a REVALIDATE reply. A REVALIDATE reply could only say
-    /// "expired", and the client would then give up its session. An Apache learner ignores the rejection in the ping.
-    /// Its client gets no answer, and so tries another server.
+    /// The leader sends this rejection in a ping, because a REVALIDATE reply could only say "expired". That would make
+    /// the client give up its session. An Apache learner ignores the rejection, so its client gets no answer and tries
+    /// another server.
     pub fn withhold(&mut self, link: LinkId, session: SessionId) {
         let (round, bytes, last) = (self.ping_round, self.proposed_bytes, self.last_proposed);
         let Some(entry) = self.links.get_mut(&link).filter(|link| link.moved.len() < MOVED_MAX) else { return };
@@ -308,9 +308,9 @@ impl Leader {
     /// Queues a notice for the learner on `link`, saying that `session` has moved to another server. Call this if the
     /// learner still reports activity for the session after the move.
     ///
-    /// The leader sends the notice with the next regular ping, not with an extra one. An Apache learner ignores the
-    /// notice and keeps the client's connection open, so it keeps reporting activity for the session. Each report
-    /// queues a new notice. With extra pings, every further request of that client would therefore cause another ping.
+    /// The notice waits for the next regular ping, to avoid a flood of pings. An Apache learner ignores the notice,
+    /// keeps the client's connection open and keeps reporting activity. If each notice were sent at once, every request
+    /// from that client could cause another ping.
     pub fn still_elsewhere(&mut self, link: LinkId, session: SessionId) {
         if let Some(link) = self.links.get_mut(&link).filter(|link| link.moved.len() < MOVED_MAX) {
             link.moved.push(session);

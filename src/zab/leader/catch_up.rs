@@ -1,5 +1,5 @@
-//! Sends a learner the records that commit while it synchronizes, so that it catches up before NEWLEADER. The leader
-//! sends these records only as fast as the connection allows.
+//! Lets a learner catch up before NEWLEADER. The leader sends it the records that are committed during the
+//! synchronization, but only as fast as the connection allows.
 //!
 //! Clients keep writing while a learner receives and installs a snapshot. If the leader queued those writes for the
 //! learner, they would fill the leader's memory. So the leader first sends the committed records in pieces, and starts
@@ -10,22 +10,22 @@
 //! still installing ([`INSTALLING`]). The leader then holds back the remaining records until the installation ends. An
 //! Apache learner sends no such report before NEWLEADER, so the leader sends it the records without waiting.
 //!
-//! A learner needs time to acknowledge NEWLEADER, because it first saves its state. An Apache learner also installs its
-//! snapshot at this point. While the leader waits for the acknowledgment, it queues the learner's live traffic in
-//! memory. It does this only for members and trusted non-members.
+//! A learner needs time to acknowledge NEWLEADER, because it first saves its state. An Apache learner must also install
+//! its snapshot first. During this wait, the leader queues the learner's live traffic in memory, but only for members
+//! and trusted non-members.
 //!
 //! An untrusted non-member must not be able to fill the leader's memory with queued traffic. So the leader *pauses*
 //! such a learner, and sends it nothing more until it has acknowledged NEWLEADER. The leader then sends, in pieces, the
 //! transactions that were committed during the pause. UPTODATE and live traffic follow.
 //!
-//! The learner needs no special code for a pause, because heavy write load produces the same packet order.
+//! The learner needs no special code for a pause. Under heavy write load, a learner that is not paused also receives
+//! transactions between NEWLEADER and UPTODATE.
 //!
 //! When a reconfiguration is activated, the leader closes the links of paused learners ([`Leader::close_paused`]).
-//! These learners would miss the packet that activates the new configuration, and the leader cannot send that packet
-//! later.
+//! Otherwise they would later receive the reconfiguration as an ordinary committed record, and would never activate it.
 //!
-//! Clients may write as fast as the learner can receive the records. If the learner is a voter, the leader then slows
-//! down its commits (see `throttle`). Other learners may never catch up.
+//! A learner cannot catch up while clients write as fast as it receives the records. For a voter, the leader then slows
+//! down its commits (see `throttle`). It does not do so for other learners, so they may never catch up.
 //!
 //! The leader's memory use is always bounded, because it holds only one piece per learner at a time. The other records
 //! stay on disk. The leader keeps the log segments that the learner still needs ([`Leader::log_needed`]), up to a size
@@ -41,14 +41,14 @@ use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket};
 use crate::zab::{History, INSTALLING};
 
-/// The backlog, in bytes, at which the leader stops giving a learner more time to acknowledge NEWLEADER. While the
-/// leader waits for that ACK, new proposals pile up for the learner. Each keep-alive ping from the learner normally
-/// extends the deadline for the ACK. Without this limit, the backlog could therefore grow forever.
+/// The backlog, in bytes, at which a learner's keep-alive pings stop extending its deadline to acknowledge NEWLEADER.
+/// New proposals pile up for the learner until it acknowledges. Without this limit, a learner that only pings could
+/// make the backlog grow forever.
 pub(super) const UNTAKEN_BYTES_MAX: u64 = 64 << 20;
 
 impl Leader {
-    /// Continues the catch-up of the learner on link `id`. The leader asks for this call with
-    /// [`LeaderAction::TellWhenSent`]. Make the call once the link has sent everything that was queued before that
+    /// Continues the catch-up of the learner on link `id`. The leader requests this call with
+    /// [`LeaderAction::TellWhenSent`]. Make the call when the link has sent everything that was queued before that
     /// action. `history` must end at the same zxid as the tree.
     pub fn sent(&mut self, now: Instant, id: LinkId, history: &History) {
         self.now = now;
@@ -92,9 +92,11 @@ impl Leader {
         self.links.values().filter(needs_log).map(|link| link.taken).min()
     }
 
-    /// Sends the learner the next piece of the records that it lacks. The last piece is normally followed by NEWLEADER.
-    /// A learner that was paused has already received NEWLEADER, so it gets UPTODATE instead. Call this only after the
-    /// connection has sent all earlier pieces.
+    /// Sends the learner the next piece of the records that it lacks. Call this only after the connection has sent all
+    /// earlier pieces.
+    ///
+    /// The last piece is followed by NEWLEADER, or by UPTODATE if the learner received NEWLEADER earlier and was then
+    /// paused.
     pub(super) fn catch_up(&mut self, id: LinkId, history: &History) {
         let Some(link) = self.links.get_mut(&id).filter(|link| link.is_catching_up()) else { return };
         let mut sent = link.sent;
@@ -153,9 +155,9 @@ impl Leader {
     fn send_new_leader(&mut self, id: LinkId) {
         let text = Bytes::from(self.configuration_for_new_leader().to_text());
         self.send(id, QuorumPacket::with_data(PacketType::NEWLEADER, self.start_of_epoch(), text));
-        // Most learners get new proposals from now on. The exception is an untrusted server that is not a member. The
-        // leader pauses such a learner: it sends no proposals until the learner acknowledges NEWLEADER. No pause is
-        // needed before the leader is established, because there are no proposals yet.
+        // The leader pauses an untrusted non-member: that learner gets no proposals until it acknowledges NEWLEADER.
+        // All other learners get new proposals from now on. No pause is needed before the leader is established,
+        // because there are no proposals yet.
         let is_paused =
             self.phase == LeaderPhase::Established && self.links.get(&id).is_some_and(|link| self.is_limited(link));
         if !is_paused {

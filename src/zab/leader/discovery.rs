@@ -49,9 +49,8 @@ impl Leader {
         }
         self.limit_strangers();
         if is_collecting {
-            // The new epoch must exceed the accepted epoch of every member that has connected. The leader ignores the
-            // accepted epochs of non-members here. If a non-member has already accepted a higher epoch than the new
-            // one, it cannot join.
+            // The new epoch must exceed the accepted epoch of every member that has connected. Non-members do not
+            // count. A non-member whose accepted epoch exceeds the new epoch cannot join.
             if self.options.is_member(server) {
                 self.epoch = self.epoch.max(Epoch(accepted.0 + 1));
             }
@@ -109,8 +108,8 @@ impl Leader {
     /// id when the previous leader was an Apache server or an earlier release. Adopting the id spares the member a full
     /// snapshot, which it would need if the leader used a new id.
     ///
-    /// The leader never adopts the id of a history that began with an empty tree or with a restore. The leader's own
-    /// data may be older than that beginning, and would then belong to a different history.
+    /// The leader never adopts the id of a history that began with an empty tree or with a restore. The leader's data
+    /// may predate such a history, and so may not belong to it.
     fn take_name(&mut self, told: HistoryId) {
         let can_take = told != HistoryId::UNKNOWN && !told.is_younger_than(HistoryId::UNKNOWN) && !told.is_restored();
         if !self.options.is_named && can_take && self.summary.last.epoch() > Epoch(0) {
@@ -209,8 +208,8 @@ impl Leader {
     /// configuration, and one of the proposed configuration. A server that is ahead may count towards the second
     /// quorum. The leader then truncates that server's extra records.
     ///
-    /// Such a server never counts towards the first quorum. If it is a voter in the committed configuration, it can
-    /// become the leader itself instead.
+    /// A server that is ahead never counts towards the quorum of the committed configuration. If it is a voter in that
+    /// configuration, it can win an election and lead instead.
     fn is_accepted(&self) -> bool {
         let electing: Vec<_> = self.electing.iter().copied().collect();
         let may_overrule = self.options.is_counted
@@ -222,9 +221,9 @@ impl Leader {
     /// Whether this leader knows of a proposed reconfiguration that is missing from its log. The proposal counts only
     /// if it was made in the epoch of this leader's history (currentEpoch).
     ///
-    /// If the leader lacks such a proposal, the servers that the reconfiguration adds may be ahead of the leader.
-    /// Before the leader truncates their histories, the caller must check one more condition. The servers that are not
-    /// ahead must form a quorum of the committed configuration.
+    /// If the leader lacks such a proposal, the servers that the reconfiguration adds may be ahead of the leader. The
+    /// leader may truncate their histories only if the servers that are not ahead form a quorum of the committed
+    /// configuration. The caller must check this.
     ///
     /// With such a quorum, truncation is safe. No server in the quorum has acknowledged the reconfiguration, and none
     /// has accepted the history of a later leader. So the reconfiguration never took effect, and the servers that it
@@ -334,9 +333,9 @@ impl Leader {
         }
     }
 
-    /// Tells the leader that a voter is looking for another leader (`reportLookingSid`, ZOOKEEPER-3109). This matters
-    /// only while the leader still waits for a quorum so that it can choose its epoch. If that wait has already
-    /// exceeded `leader.maxTimeToWaitForEpoch`, the leader steps down at once. It does not wait for initLimit.
+    /// Tells the leader that a voter is looking for another leader (`reportLookingSid`, ZOOKEEPER-3109). The leader
+    /// steps down at once if it has waited longer than `leader.maxTimeToWaitForEpoch` and still has no quorum to choose
+    /// an epoch. Without this call, the leader would wait until initLimit expires.
     pub fn voter_looking(&mut self, now: Instant, voter: ServerId) {
         let Some(wait) = self.options.settings.epoch_wait_max_ms else { return };
         if self.phase == LeaderPhase::CollectingEpochs

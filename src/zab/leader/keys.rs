@@ -1,6 +1,6 @@
-//! Tracks whether all servers of an ensemble support the session password key (see `session::password`). This server
-//! can derive session passwords from that key. Apache's servers and earlier releases of this server cannot check such a
-//! password. A client that has one therefore cannot resume its session on those servers.
+//! Tracks whether all servers of an ensemble support the session password key (see `session::password`). Passwords can
+//! be derived from this key, but Apache servers and earlier releases of this server cannot check them. A client with a
+//! derived password therefore cannot resume its session on those servers.
 
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ use crate::wire::quorum::{LearnerInfo, PacketType, QuorumPacket};
 use crate::wire::session_key::KeyUse;
 use crate::zab::Strangers;
 
-/// The time that clients get to replace their session passwords before a server without key support may join. Such a
-/// server cannot check passwords that are derived from the session password key.
+/// How long clients have to replace their session passwords before a server without key support may join. Such a server
+/// cannot check passwords that are derived from the session password key.
 ///
-/// So the leader first stops using the key, and then makes that server wait for this time. Meanwhile, clients reconnect
-/// and get passwords that need no key. The Java client waits up to a second before it reconnects, so this time must be
-/// longer than a second.
+/// Before that server joins, the leader stops using the key and lets this time pass. Meanwhile, clients reconnect and
+/// get passwords that need no key. The time must exceed one second, because the Java client waits up to a second before
+/// it reconnects.
 const RECONNECT: Duration = Duration::from_secs(2);
 
 /// The state from which the leader decides whether the ensemble can use a session password key.
@@ -35,8 +35,8 @@ pub(super) struct Keys {
 /// What the leader must propose for the session password key: to use it, or to stop using it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum KeyPlan {
-    /// All members support session password keys. Activate a key, or propose the active key again for members that lack
-    /// it.
+    /// The leader must activate a key, because all members support session password keys. If a key is already active,
+    /// the leader must propose it again for the members that lack it.
     Use,
     /// At least one server does not support session password keys. Stop using the key, and compute session passwords
     /// with Apache's algorithm instead.
@@ -61,7 +61,7 @@ impl Leader {
     /// supports such a key.
     ///
     /// After a server without key support disconnects, the leader waits for `initLimit` before it activates a key. That
-    /// server may only be restarting, and its return would force the leader to withdraw the key again.
+    /// server might just be restarting, and its return would force the leader to withdraw the key again.
     pub fn plan_key(&mut self, now: Instant, own: KeyUse, is_in_use: bool) -> Option<KeyPlan> {
         // Ignore what untrusted non-members report about their key support. Clients do not depend on those servers, and
         // anybody can connect as a non-member.
@@ -139,8 +139,7 @@ impl Leader {
         }
     }
 
-    /// Lets waiting servers join once their delay has ended. These servers had to wait because they do not support the
-    /// session password key.
+    /// Admits the servers that do not support the session password key, once their delay has ended.
     pub(super) fn admit_waiting(&mut self, now: Instant) {
         if !self.links.values().any(|link| link.held.is_some()) || self.admits_unable_at().is_none_or(|at| now < at) {
             return;

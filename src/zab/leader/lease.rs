@@ -4,8 +4,8 @@
 //! without the old leader's knowledge. The old leader then stops answering that client within two ticks.
 //!
 //! The lease counts from the time when the leader sent the newest round of pings that a quorum has answered. An answer
-//! proves only that the follower still followed this leader at that time. Counting from when the leader reads the
-//! answers would be unsafe. They may have waited in the socket while the leader's process was suspended.
+//! proves only that the follower still followed this leader when the ping was sent. Counting from when the leader reads
+//! the answers would be unsafe. The answers may have waited in the socket while the leader's process was suspended.
 //!
 //! Only answers to pings renew the lease, because other packets may have waited in a backlog for an unknown time.
 //!

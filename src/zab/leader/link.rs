@@ -169,10 +169,10 @@ impl Link {
         matches!(self.stage, Handshake::CatchingUp | Handshake::Resuming)
     }
 
-    /// Whether the leader sends new PROPOSAL, COMMIT and INFORM packets to this learner as they occur. Normally the
-    /// leader starts to do so as soon as it has sent NEWLEADER. An established leader makes an exception for an
-    /// untrusted non-member (see the stage `Paused`). That learner must first acknowledge NEWLEADER, and then catch up
-    /// on the records that it missed.
+    /// Whether the leader sends new PROPOSAL, COMMIT and INFORM packets to this learner as they occur. Normally this is
+    /// true once NEWLEADER is sent. The exception is an untrusted non-member that joins an established leader (see the
+    /// stage `Paused`). Such a learner must first acknowledge NEWLEADER, and then catch up on the records that it
+    /// missed.
     pub(super) fn is_forwarding(&self) -> bool {
         self.stage >= Handshake::AwaitNewLeaderAck
     }

@@ -10,17 +10,17 @@
 //!
 //! This leader differs from Apache's in three ways, which the next three paragraphs describe.
 //!
-//! First, this leader steps down to let in a member that has accepted a later epoch than the leader's. This happens
-//! when another leader proposed that later epoch and then failed. The member cannot join this leader, but the next
-//! leader can choose a high enough epoch ([`Leader::promised_beyond`]). Stepping down and choosing a higher epoch are
-//! always safe.
+//! First, this leader steps down if a member has accepted a later epoch than the leader's. This happens when another
+//! leader proposed that epoch and then failed. The member cannot join this leader, but it can join the next one, which
+//! can choose a high enough epoch ([`Leader::promised_beyond`]). Stepping down and choosing a higher epoch are always
+//! safe.
 //!
-//! The leader steps down for this reason only after it has led for initLimit. A member that keeps reporting higher
+//! Before it steps down for such a member, the leader must have led for initLimit. A member that keeps reporting higher
 //! epochs therefore causes at most one election per initLimit. A non-member cannot cause an election.
 //!
 //! Second, a member with a longer history than the leader's can count towards the quorum that establishes the epoch.
-//! This is necessary if a proposed configuration adds that member and has no quorum without it (seed 1250 of the
-//! simulator). The member cannot become leader instead, because the voters do not know it yet.
+//! The leader needs this rule when a proposed configuration adds that member and has no quorum without it (seed 1250 of
+//! the simulator). Electing that member instead is impossible, because the voters do not know it yet.
 //!
 //! The leader then truncates the member's extra records, so it must first prove that they were never committed. For
 //! this proof, it looks at the servers whose history is no longer than its own. These servers lack the extra records.
@@ -72,11 +72,12 @@ use crate::wire::quorum::{
 /// themselves, the new link evicts a stranger's link.
 pub const LINKS_MAX: usize = 512;
 
-/// The leader steps down at twice this number of uncommitted proposals, because its learners do not keep up.
+/// The leader steps down when it has twice this many uncommitted proposals. Such a backlog means that its learners
+/// cannot keep up.
 ///
-/// The leader does not slow clients down to stay below this limit. Each server's shards do: they stop reading from
-/// clients when their unanswered requests reach `ShardOptions::queued_bytes_max`. That bound applies per server, so a
-/// stalled quorum can still make the leader step down.
+/// The leader does nothing to stay below this limit. Instead, each shard stops reading from clients when its unanswered
+/// requests reach `ShardOptions::queued_bytes_max`. That bound does not cover the ensemble as a whole. So if the quorum
+/// stalls, the requests from all servers together can still make the leader step down.
 pub const OUTSTANDING_MAX: usize = 1 << 18;
 
 /// The leader also steps down when its uncommitted proposals take twice this many bytes. See [`OUTSTANDING_MAX`].
@@ -105,8 +106,8 @@ pub enum LeaderAction {
         packet: QuorumPacket,
     },
     /// Send a snapshot of the committed tree and sessions, exactly as of `zxid` (the current
-    /// [`History::last_processed`]). The snapshot must keep its place in the order of the messages on this link. The
-    /// format is Apache's snapshot body followed by the signature.
+    /// [`History::last_processed`]). On this link, the snapshot must follow all earlier messages and precede all later
+    /// ones. The format is Apache's snapshot body followed by the signature.
     SendSnapshot {
         /// The learner's connection.
         link: LinkId,
@@ -186,8 +187,9 @@ pub enum LeaderAction {
         /// The client's identities.
         identities: Vec<Id<'static>>,
     },
-    /// A client has reconnected to a learner, which asks whether the session is still valid. Answer with
-    /// [`Leader::revalidated`]. If the session is valid, make the learner its owner.
+    /// A client has reconnected to a learner, which asks whether the session is still valid. The caller must answer
+    /// with [`Leader::revalidated`]. If the session is valid, the caller must also make the learner the session's
+    /// owner.
     Revalidate {
         /// The learner's connection.
         link: LinkId,
@@ -294,9 +296,9 @@ pub struct Leader {
     syncs: VecDeque<PendingSync>,
     /// The zxid of the uncommitted reconfiguration, if any. The configuration that it proposes is `options.last_seen`.
     reconfiguration: Option<Zxid>,
-    /// The deadline for handing over to another leader, set when a reconfiguration designates one. This leader normally
-    /// steps down when all its learners have disconnected. Once this tick has passed, it steps down without waiting for
-    /// them.
+    /// The tick by which this leader must hand over to its successor. It is set when a reconfiguration designates
+    /// another leader. This leader steps down as soon as all its learners have disconnected, or at the latest when this
+    /// tick has passed.
     retires_at_tick: Option<u64>,
     /// A reconfiguration that the leader has activated in this term. The field is cleared once the leader knows that a
     /// quorum has saved the new configuration.
@@ -612,10 +614,10 @@ impl Leader {
                 return self.retire_if_overdue();
             }
             let mut alive = vec![self.options.my_id];
-            // An observer acknowledges no proposals, so it normally does not count toward the quorum. The first
-            // `syncLimit` ticks of the term are an exception. A proposed configuration may have made an observer a
-            // voter, and that server needs time to reconnect as a follower. After those ticks, it counts only if it has
-            // reconnected.
+            // An observer acknowledges no proposals, so it normally does not count toward the quorum. But a proposed
+            // configuration may have turned an observer into a voter. That server needs time to reconnect as a
+            // follower. During the first `syncLimit` ticks of the term, it therefore counts even while it is still
+            // connected as an observer.
             let is_starting = self.tick <= u64::from(self.options.settings.sync_limit);
             let alive_links = self
                 .links
@@ -640,8 +642,8 @@ impl Leader {
         self.actions.pop_front()
     }
 
-    /// Returns the next action. If no action is queued and new ACKs have arrived, it first commits the proposals that a
-    /// quorum has acknowledged.
+    /// Returns the next action. If no action is queued and new ACKs have arrived, the leader first commits the
+    /// proposals that a quorum has acknowledged.
     pub fn poll(&mut self) -> Option<LeaderAction> {
         // While commits are slowed down, a commit can become due without a new ACK.
         if (self.acks_changed || self.throttle.is_on()) && self.actions.is_empty() {
@@ -653,10 +655,10 @@ impl Leader {
 
     /// Whether the live followers could elect another leader without this server.
     ///
-    /// The live followers include those that must wait to join because they do not support the session password key.
-    /// Before it admits such a follower, the leader must log a transaction that stops the use of the key. A leader with
-    /// a full disk cannot log that transaction. If the follower did not count, that leader might never step down, and
-    /// the follower would wait forever. Seed 246025 of the simulator found this case.
+    /// A follower also counts as live if it is waiting to join because it does not support the session password key. To
+    /// admit that follower, the leader must first log a transaction that withdraws the key. A leader with a full disk
+    /// cannot do so. If the follower did not count, that leader might never step down, and the follower would wait
+    /// forever. Seed 246025 of the simulator found this case.
     pub fn is_dispensable(&self) -> bool {
         let others = self
             .links

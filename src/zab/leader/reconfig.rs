@@ -12,9 +12,9 @@ use crate::quorum::{HostPort, Membership};
 
 /// Tracks a newly activated configuration until a quorum has saved it.
 ///
-/// The leader treats a ping response or a disconnect as proof that a member has saved the configuration. This works
-/// because a member starts saving as soon as it learns of the activation. Until it has finished saving, the member
-/// neither answers the next ping nor disconnects to follow another leader.
+/// The leader treats a member's ping response or disconnect as proof that the member has saved the configuration. This
+/// works because a member that learns of the activation saves the configuration first. Only then does it answer the
+/// next ping or disconnect to follow another leader.
 #[derive(Debug)]
 pub(super) struct Unsaved {
     /// The first ping round after the configuration was activated. Once a quorum has answered this round, that quorum
@@ -29,7 +29,7 @@ impl Leader {
     /// and the new configuration.
     ///
     /// # Panics
-    /// If another reconfiguration is in progress, `membership.version` differs from `zxid`, or reconfiguration is
+    /// If another reconfiguration is in progress, if `membership.version` differs from `zxid`, or if reconfiguration is
     /// disabled.
     pub fn reconfigure(&mut self, zxid: Zxid, membership: Arc<Membership>) {
         assert!(self.options.reconfig_enabled, "a reconfiguration while reconfigEnabled is false");
@@ -106,9 +106,9 @@ impl Leader {
         }
     }
 
-    /// Sets whether the leader is still saving a configuration, which affects when it answers a `sync`. Normally the
-    /// leader answers as soon as a quorum has responded to a round of pings. While it is saving, it instead waits until
-    /// a quorum has logged a later proposal.
+    /// Sets whether the leader is still saving a configuration. Normally the leader answers a `sync` as soon as a
+    /// quorum has responded to a round of pings. While the leader is saving, a `sync` instead waits until a quorum has
+    /// logged a later proposal.
     ///
     /// The reason is that a learner may send a `sync` to ask whether a quorum has saved a new configuration. A round of
     /// pings always counts the leader toward the quorum. While the leader is still saving, the round would therefore
@@ -118,8 +118,8 @@ impl Leader {
         self.is_saving = is_saving;
     }
 
-    /// Emits `Saved` once a quorum has saved the new configuration. The leader learns this from a ping that it sends
-    /// after activating the configuration. A quorum must answer that ping or a later one.
+    /// Emits `Saved` once a quorum has saved the new configuration. A member proves that it has saved the configuration
+    /// by answering a ping that was sent after the activation.
     pub(super) fn report_saved_if_confirmed(&mut self) {
         let confirmed = self.confirmed_round;
         if self.unsaved.take_if(|unsaved| unsaved.round <= confirmed).is_some() {
@@ -155,7 +155,7 @@ impl Leader {
         let is_same_place = match (quorum_addresses(present, my_id), quorum_addresses(newest, my_id)) {
             (Some(before), Some(after)) => before == after,
             // The current configuration lists no address for this server, so there is nothing to compare. The learners
-            // were still able to connect to it, so assume that its address does not change.
+            // reached this server anyway, so assume that its address does not change.
             (None, Some(_)) => true,
             (_, None) => false,
         };

@@ -21,8 +21,8 @@ const STRANGERS_MAX: usize = 32;
 pub enum LearnerRank {
     /// The leader may need this learner for a quorum.
     Voter,
-    /// A non-voting member. With `zoo.quorum.acceptUnknown`, a server that no configuration lists can get this rank
-    /// too.
+    /// A non-voting member. A stranger also gets this rank if `zoo.quorum.acceptUnknown` is set, or while it catches up
+    /// after acknowledging NEWLEADER.
     Observer,
     /// A server that no configuration lists.
     Stranger,

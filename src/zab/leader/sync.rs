@@ -4,9 +4,9 @@
 //! The leader keeps its history, the recently committed records, in an in-memory ring. A DIFF is possible only if the
 //! ring holds every record that the learner lacks.
 //!
-//! The ring holds all those records if the learner's last zxid is the leader's last zxid, or belongs to a record in the
-//! ring. The learner's last zxid may also be the one just before the ring's first record. Finally, it may be the start
-//! of an epoch (counter 0) within the ring, although no record has that zxid.
+//! Whether the ring holds those records depends on the learner's last zxid. That zxid must be the leader's last zxid,
+//! the zxid of a record in the ring, or the zxid just before the ring. The start of an epoch (counter 0) within the
+//! ring also counts, although no record has that zxid.
 //!
 //! If the learner's log ends with records that the leader does not have, the leader sends TRUNC. When neither DIFF nor
 //! TRUNC can bring the learner up to date, the leader sends a snapshot (ZOOKEEPER-4352, ZOOKEEPER-3526).
@@ -189,8 +189,8 @@ mod tests {
         assert_eq!(plan(&ring, zxid(6, 0), false), diff(zxid(6, 0), zxid(6, 0)));
         assert_eq!(plan(&ring, max, false), diff(max, max));
         assert_eq!(plan(&ring, zxid(4, 2), false), trunc(max));
-        // A learner at (5,0) gets a snapshot, because that is what Apache sends. A DIFF would be safe too, since the
-        // learner lacks no record. The leader's last record is (4,1), and its epoch starts at (6,0).
+        // The leader's last record is (4,1), and its epoch starts at (6,0). A learner at (5,0) therefore lacks no
+        // record, and a DIFF would be safe. The leader still sends a snapshot, as Apache does.
         assert_eq!(plan(&ring, zxid(5, 0), false), SyncPlan::Snap);
     }
 

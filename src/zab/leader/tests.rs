@@ -217,8 +217,8 @@ fn a_follower_that_is_ahead_of_the_leader_is_refused() {
     assert_eq!(leader.phase(), LeaderPhase::CollectingAcks);
 }
 
-/// In this test, the leader needs server 4 for a quorum, so it must truncate that server's longer log. This is a
-/// regression test for simulator seed 1250.
+/// Regression test for simulator seed 1250. Server 4 has a longer log than the leader. The leader needs server 4 for a
+/// quorum, so it must truncate that log.
 ///
 /// A reconfiguration adds server 4. It is not committed yet, but server 4 has logged it. Only three of the four servers
 /// are up, so a quorum of the new configuration must include server 4.
@@ -256,8 +256,8 @@ fn a_leader_truncates_records_that_no_quorum_can_have_acknowledged() {
 /// Their logs are longer than the leader's.
 ///
 /// The leader may truncate the extra records of these servers only if the records cannot have been committed. A commit
-/// was possible in two cases, and the leader must rule out both. In the first, a quorum of the old configuration
-/// acknowledged the reconfiguration. In the second, a quorum of the old configuration acknowledged a later leader.
+/// was possible only if a quorum of the old configuration acknowledged either the reconfiguration or a later leader.
+/// The leader must rule out both cases.
 #[test]
 fn a_leader_overrules_new_members_only_if_the_old_quorum_lacks_the_proposal() {
     let text = "server.1=a:1:2\nserver.4=d:1:2\nserver.5=e:1:2\nserver.6=f:1:2\nversion=";
@@ -282,9 +282,10 @@ fn a_leader_overrules_new_members_only_if_the_old_quorum_lacks_the_proposal() {
 
 /// Two of four voters are not enough to truncate a third voter's log, so the leader must keep waiting.
 ///
-/// Server 3 has records that server 1 (the leader) and server 2 lack. These records may be committed, although every
-/// quorum of these four voters includes server 1 or 2. Servers 1 and 2 alone are not a quorum, so both may have missed
-/// a reconfiguration. A quorum of the newer configuration could have committed the records without these two servers.
+/// Server 3 has records that server 1 (the leader) and server 2 lack. The current configuration cannot have committed
+/// these records, because each of its quorums includes server 1 or 2. But servers 1 and 2 alone are not a quorum, so
+/// both may have missed a reconfiguration. The newer configuration could have committed the records without either
+/// server.
 #[test]
 fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
     let text = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\nversion=400000007";
@@ -302,9 +303,8 @@ fn half_of_the_voters_do_not_overrule_one_with_a_longer_history() {
     assert_eq!(leader.phase(), LeaderPhase::CollectingAcks);
 }
 
-/// A leader can lack the history id that the other members have, because Apache servers do not pass the id on. For
-/// example, a member joins while an Apache server leads, so it never learns the id. That member may later become the
-/// leader.
+/// Apache servers do not pass on the history id, so a member that joins while one of them leads never learns it. If
+/// that member later becomes the leader, it lacks the id that the other members have.
 #[test]
 fn a_leader_without_a_history_id_adopts_that_of_a_member() {
     for (is_named, last, taken) in [(false, zxid(4, 7), 8), (true, zxid(4, 7), 9), (false, zxid(0, 7), 9)] {

@@ -115,8 +115,8 @@ impl Learner {
         self.activate_committed(zxid);
     }
 
-    /// Handles COMMIT, which must name the oldest uncommitted proposal. Apache's follower exits if it names another
-    /// one.
+    /// Handles COMMIT, which must name the oldest uncommitted proposal, unless it is a duplicate. Apache's follower
+    /// exits if a COMMIT names another proposal.
     fn commit(&mut self, zxid: Zxid) -> Result<(), Refusal> {
         match self.pending.front() {
             Some(next) if *next == zxid => {

@@ -77,9 +77,9 @@ impl Learner {
         Ok(())
     }
 
-    /// Rejects an epoch that is far beyond the last known epoch. Epochs never decrease, so a peer posing as the leader
-    /// could otherwise use them all up with one huge epoch. A server that has never accepted an epoch skips the check,
-    /// because it may join any ensemble.
+    /// Rejects an epoch that is far beyond the last known epoch. Otherwise a peer posing as the leader could use up all
+    /// epochs by sending a huge one, because epochs never decrease. A server that has never accepted an epoch skips the
+    /// check, because it may join any ensemble.
     fn check_leap(&self, epoch: Epoch) -> Result<(), Refusal> {
         let known = self.accepted.max(self.options.reported_epoch);
         if self.accepted == Epoch(0) || epoch.is_in_reach_of(known) {
@@ -91,8 +91,8 @@ impl Learner {
         )))
     }
 
-    /// Whether this server must not follow the leader, because a restore is unfinished. The operator must restore both
-    /// this server and the leader from the same snapshot file.
+    /// Whether a restore is unfinished, in which case this server must not follow the leader. A restore is finished
+    /// when the operator has restored both servers from the same snapshot file.
     ///
     /// If only this server was restored, following the leader would undo the restore. If only the leader was restored,
     /// following it would overwrite this server's data without the operator's consent.

@@ -1,11 +1,12 @@
-//! Tracks and renews a learner's lease: the time until which it may answer reads without a new answer from the leader.
+//! Tracks and renews a learner's lease: the time until which it may answer reads without a new confirmation from the
+//! leader.
 //!
 //! A learner may answer reads only while it holds a lease, which the leader renews. This limits how stale a read can
 //! be. For example, if the leader ends a session, the learner stops answering that session's reads within two ticks.
 //!
-//! To renew its lease, the learner sends the leader a lease request every half tick. The renewed lease counts from the
-//! moment when the learner sent the request. This is safe because the leader's answer cannot overtake earlier commits.
-//! When the answer arrives, the learner has therefore received everything that was committed before that moment.
+//! To renew its lease, the learner sends the leader a lease request every half tick. The leader's answer cannot
+//! overtake earlier commits. So when the answer arrives, the learner has received everything that was committed before
+//! it sent the request. The renewed lease therefore counts from the time when the request was sent.
 //!
 //! An ordinary packet from the leader cannot renew the lease, because it may be old. It may have waited in a backlog,
 //! or in the socket while this process was suspended.
@@ -48,8 +49,8 @@ impl Learner {
     }
 
     /// Sends a lease request to the leader if one is due. Call this when the learner starts to serve, and when the
-    /// process resumes after a suspension. Otherwise clients may have to wait until the next call to [`Learner::tick`]
-    /// sends the request.
+    /// process resumes after a suspension. Otherwise the request is not sent until the next [`Learner::tick`], and
+    /// clients may have to wait.
     pub fn renew_lease(&mut self, now: Instant) {
         if self.asks_at().is_some_and(|due| due <= now) {
             self.lease.questions.push_back(now);

@@ -40,9 +40,9 @@ use crate::wire::session_key::KeyUse;
 /// long before that.
 pub const WAITING_BYTES_MAX: usize = 256 << 20;
 
-/// The queue size, in bytes, above which a learner reads more slowly from the leader while it installs a snapshot.
-/// During the installation, the learner has to queue all incoming packets. Slow reading does not fill the leader's
-/// memory, because the leader can read the unsent records from its log later.
+/// While a learner installs a snapshot, it must queue all incoming packets. Above this queue size, in bytes, it reads
+/// more slowly from the leader. Slow reading does not fill the leader's memory, because the leader can read the unsent
+/// records from its log later.
 const INSTALLING_BYTES_MAX: usize = 8 << 20;
 
 /// An action for the learner's caller. Actions must be performed in order.
@@ -136,8 +136,8 @@ pub enum LearnerAction {
         /// The session id.
         session: SessionId,
     },
-    /// The learner needs to know which sessions were active since the last call to [`Learner::touches`]. The caller
-    /// must pass them to that method immediately.
+    /// The caller must immediately call [`Learner::touches`] with the sessions that were active since its previous
+    /// call.
     TouchesWanted,
     /// Close the link and start an election. This is the last action.
     Abandon {
@@ -204,8 +204,8 @@ pub struct Learner {
     leaders_key: KeyUse,
     /// When the last packet arrived or the last disk operation completed.
     heard: Instant,
-    /// While this learner waits for its disk, it can send keep-alive pings to the leader. `gives_signs` is true if the
-    /// leader accepts such pings. `sign_given` is the time of the last ping.
+    /// Whether the leader accepts keep-alive pings ("signs"), which this learner sends while it waits for its disk. The
+    /// next field, `sign_given`, is the time of the last ping.
     gives_signs: bool,
     sign_given: Instant,
     /// The zxid at which synchronization began. This server already has all records up to it.
@@ -232,8 +232,8 @@ pub struct Learner {
     /// Whether the learner is waiting for the configuration from NEWLEADER to be saved.
     awaits_configuration: bool,
     /// Whether the learner has received UPTODATE but has not acknowledged it yet. That ACK lets the leader count this
-    /// server toward quorums, so this server must not be missing any acknowledged write. The learner sends the ACK only
-    /// after the caller confirms this with [`Learner::history_is_proven`].
+    /// server toward quorums. So the learner sends it only when this server is known to hold every write that it ever
+    /// acknowledged ([`Learner::history_is_proven`]).
     owes_proof: bool,
     /// Packets from the leader that cannot be handled until a disk operation completes.
     inbox: VecDeque<QuorumPacket>,
@@ -403,8 +403,8 @@ impl Learner {
 
     /// Whether the caller should read slowly from the leader until the learner's current disk operation completes.
     ///
-    /// Only a disk operation causes this back-pressure. Records can also pile up while they wait for a COMMIT or for
-    /// UPTODATE. But the learner must then keep reading, or it would never receive that packet.
+    /// Records that pile up while they wait for a COMMIT or for UPTODATE do not cause this back-pressure. The learner
+    /// must keep reading to receive that packet.
     pub const fn is_full(&self) -> bool {
         let is_installing = matches!(self.phase, LearnerPhase::Installing) && self.gives_signs;
         let bytes_max = if is_installing { INSTALLING_BYTES_MAX } else { WAITING_BYTES_MAX / 4 };

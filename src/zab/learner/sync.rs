@@ -163,9 +163,9 @@ impl Learner {
             _ => Ok(()),
         }
     }
-    /// Rejects a configuration whose version is implausibly high. A version is the zxid of a reconfiguration, and
-    /// versions must never decrease. If a version were far ahead of the leader's epoch, later reconfigurations would
-    /// have lower zxids. No later leader could then replace the configuration.
+    /// Rejects a configuration whose version is far ahead of the leader's epoch. No later leader could replace such a
+    /// configuration, because versions must never decrease. A version is the zxid of a reconfiguration, so any later
+    /// reconfiguration would get a lower version.
     ///
     /// A version is still accepted if its epoch exceeds the leader's epoch only slightly. Such a version occurs if the
     /// leader's data was restored to an earlier state, but its configuration files were not.
@@ -183,9 +183,9 @@ impl Learner {
     /// Whether the configuration in NEWLEADER was proposed in this term and is still uncommitted. An Apache leader can
     /// send such a configuration to a joining learner.
     ///
-    /// The learner must not activate this configuration at UPTODATE, but must wait for COMMITANDACTIVATE. Only then has
-    /// a quorum of the old configuration accepted the new one. Activating it earlier would let the learner vote under
-    /// the new configuration too soon (seed 1319 of the simulator).
+    /// The learner must not activate this configuration at UPTODATE. It must wait for COMMITANDACTIVATE, which shows
+    /// that a quorum of the old configuration has accepted the new one. Otherwise the learner could vote under the new
+    /// configuration too soon (seed 1319 of the simulator).
     ///
     /// Returns false if the configuration's version belongs to another epoch. The leader activates such a configuration
     /// when its term starts.
@@ -305,8 +305,8 @@ impl Learner {
         self.unblocked(now, LearnerPhase::AwaitUpToDate);
     }
 
-    /// Handles UPTODATE. The learner acknowledges that packet, and logs the proposals that it has held only in memory
-    /// so far. It then acknowledges the proposals that are already durable.
+    /// Handles UPTODATE. The learner acknowledges that packet, and starts to log the proposals that it has held only in
+    /// memory. It also acknowledges any earlier proposals that are already durable.
     ///
     /// If this server may have lost acknowledged writes, it delays the ACK of UPTODATE. It sends that ACK only after
     /// the caller has recorded that this server's history is complete again.

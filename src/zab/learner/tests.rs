@@ -471,9 +471,9 @@ fn progress_pings_are_sent_during_installation_if_the_leader_supports_them() {
             assert_eq!(signs.len(), usize::from(accepts));
             assert!(signs.iter().all(|action| *action == sign(INSTALLING)), "{signs:?}");
         }
-        // While the learner installs a snapshot, it applies back-pressure as soon as its queue reaches
-        // `INSTALLING_BYTES_MAX`. With an Apache leader (`accepts` is false), the learner keeps reading instead. That
-        // leader would otherwise have to keep the unsent records in memory.
+        // While the learner installs a snapshot, it reads more slowly as soon as its queue exceeds
+        // `INSTALLING_BYTES_MAX`. This limit does not apply with an Apache leader (`accepts` is false), because Apache
+        // would have to keep the unsent records in memory.
         let data = long_record(zxid(4, 21), INSTALLING_BYTES_MAX);
         learner.packet(NOW, QuorumPacket::with_data(PacketType::PROPOSAL, zxid(4, 21), data));
         assert_eq!(learner.is_full(), accepts);
@@ -686,9 +686,8 @@ fn a_record_that_cannot_be_read_is_not_logged() {
     }
 }
 
-/// A learner must refuse an epoch above `EPOCH_MAX`, because accepting it would lock the learner out for good. A server
-/// never returns to an epoch below the one that it has accepted. No leader may use an epoch above `EPOCH_MAX`, so the
-/// learner could never follow or lead again.
+/// A server never returns to an epoch below the one that it has accepted, and no leader may use an epoch above
+/// `EPOCH_MAX`. So a learner that accepted an epoch above `EPOCH_MAX` could never follow or lead again.
 #[test]
 fn an_epoch_above_the_maximum_is_refused() {
     for (epoch, is_good) in [(crate::zab::EPOCH_MAX, true), (Epoch(crate::zab::EPOCH_MAX.0 + 1), false)] {

@@ -11,8 +11,8 @@ impl Cluster {
     /// Checks that a newly established leader's history contains all commits of earlier epochs. That whole history then
     /// counts as committed.
     ///
-    /// A slow leader may become established late, after the leader of a newer epoch. It can then commit nothing new. So
-    /// in that case, its history must be a prefix of what the cluster has already committed.
+    /// Sometimes a slow leader becomes established later than the leader of a newer epoch. The slow leader can then
+    /// commit nothing new, so its history must be a prefix of what the cluster has already committed.
     pub(super) fn check_established(&mut self, id: ServerId, epoch: Epoch) {
         let needed = self.growth.iter().filter(|(earlier, _)| *earlier < epoch).map(|(_, len)| *len).max().unwrap_or(0);
         let log = self.nodes[&id].log.clone();
@@ -27,8 +27,8 @@ impl Cluster {
     }
 
     /// Checks agreement and total order. The records that a leader has committed must either extend the cluster's
-    /// committed history or be a prefix of it. A prefix is possible because a replaced leader can receive its ACKs
-    /// late.
+    /// committed history or be a prefix of it. A prefix is possible because an old leader can receive late ACKs after
+    /// its successor has committed more records.
     pub(super) fn check_leader(&mut self, id: ServerId, epoch: Epoch) {
         let tree = self.nodes[&id].log[..self.nodes[&id].applied].to_vec();
         self.committed(id, epoch, &tree);

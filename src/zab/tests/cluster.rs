@@ -339,9 +339,8 @@ impl Cluster {
         let now = self.now;
         let is_end = matches!(message, Message::Closed);
         if is_end && let Some(wire) = self.wires.get_mut(&id) {
-            // The receiver learns that the link is closed, so it closes its own end. Drop the messages from the
-            // receiver that are still in flight. Keep only a `Closed` message, so that the other side still learns of
-            // the close.
+            // This side learns that the link is closed, so it closes its own end. Drop its outgoing messages that are
+            // still in flight. Keep only a `Closed` message, so that the other side still learns of the close.
             let back = if to_leader { &mut wire.to_learner } else { &mut wire.to_leader };
             back.retain(|message| matches!(message, Message::Closed));
         }

@@ -8,16 +8,15 @@ use crate::storage::log::{Batch, BatchBuilder};
 use crate::zab::WAITING_BYTES_MAX;
 
 /// The maximum size in bytes of the records that wait for log space. Above this limit, the learner disconnects from the
-/// leader. The learner must check this itself, because it may be an observer. Observers send no ACKs, so the leader
-/// does not notice when they fall behind.
+/// leader. It cannot rely on the leader to notice the lag, because observers send no ACKs.
 ///
 /// A joining learner may receive the leader's whole in-memory history at once (64 MiB, `zab::history`). The limit is
 /// larger than that history, so that a learner with a slow disk can still join.
 const HELD_BYTES_MAX: u64 = 128 << 20;
 
-/// The backlog limit while the learner is catching up, which is higher than `HELD_BYTES_MAX`. During a long disk
-/// operation, such as installing a snapshot, the learner buffers incoming records outside the backlog. When the
-/// operation ends, all these records enter the backlog at once.
+/// The backlog limit while the learner is catching up. During a long disk operation, such as installing a snapshot, the
+/// learner buffers incoming records outside the backlog. They all enter the backlog when the operation ends, so this
+/// limit is higher than `HELD_BYTES_MAX`.
 ///
 /// The learner switches to `HELD_BYTES_MAX` as soon as it serves clients and its backlog is empty.
 const HELD_AT_FIRST_BYTES_MAX: u64 = HELD_BYTES_MAX + WAITING_BYTES_MAX as u64;

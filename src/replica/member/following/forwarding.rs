@@ -81,9 +81,9 @@ impl Forwarding {
                 } else {
                     self.waiting.push(write.session, waiting);
                 }
-                // Forward a write at once, even if an earlier `sync` from the same client is still unanswered. Reads
-                // that the client sent between the `sync` and the write wait for the `sync`, and must not see the
-                // write. That is guaranteed, because the leader answers the `sync` before it commits the write.
+                // Forward a write at once, even if an earlier `sync` from the same client is still unanswered. Any
+                // reads that the client sent between the `sync` and the write are waiting for that answer. Those reads
+                // cannot see the later write, because the leader answers the `sync` before it commits the write.
                 zab.request(write.session, write.xid.0, write.op, request.body, write.identities.to_vec());
             }
         }
@@ -108,10 +108,11 @@ impl Forwarding {
         false
     }
 
-    /// Prevents a read from seeing a write that the same local client sent after it. Call this before applying a
-    /// committed record, because the record may be such a write. If necessary, this function ends the current segment
-    /// of the open batch. The client's earlier reads are then served from that segment's tree version, which does not
-    /// contain the write.
+    /// Keeps a local client's reads from seeing that client's later writes. Call this before applying a committed
+    /// record.
+    ///
+    /// If the record is a local client's write, this function may end the current segment of the open batch. The
+    /// client's earlier reads are then served from that segment's tree version, which does not contain the write.
     pub(super) fn prepare_segment(&self, core: &mut Core, record: &[u8]) {
         let Ok(header) = TxnHeader::decode(&mut Reader::new(record)) else { return };
         // Closing a session may take several transactions. The first of them only marks the session as closing, and
@@ -221,7 +222,7 @@ impl Forwarding {
             self.waiting.moved(session, connection);
         }
         if is_valid || self.revalidating.contains_key(&session) {
-            // Drop the old connection's pending requests. Their responses may never arrive, and would block the new
+            // Drop the old connection's pending requests. They may never be answered, and would then block the new
             // connection.
             self.waiting.forget_requests(session);
         } else {

@@ -9,8 +9,8 @@ use crate::replica::member::context::{Context, Step, StepDown};
 use crate::replica::member::reconfiguring::{answer_or_leave, parse};
 use crate::zab::{Learner, LearnerPhase};
 
-/// Delays two actions until a new configuration is saved. One is responding to the client that requested the
-/// reconfiguration. The other is stepping down, if the new configuration requires this server to do so.
+/// Delays the response to a `reconfig` request until the new configuration is saved. If that configuration requires
+/// this server to step down, the step-down waits too.
 #[derive(Default)]
 pub(super) struct Reconfiguration {
     /// The session that requested the last committed reconfiguration, if its client is connected to this server.
@@ -32,16 +32,15 @@ impl Reconfiguration {
         self.is_answer_open = true;
     }
 
-    /// Returns whether the caller must delay publishing the open batch. Call this when closing that batch. A batch that
-    /// contains the response to a `reconfig` must wait until the new configuration is saved. Both this server and a
-    /// quorum must have saved it.
+    /// Call this when closing the open batch. Returns whether the caller must delay publishing it. A batch with the
+    /// response to a `reconfig` must wait until both this server and a quorum have saved the new configuration.
     pub(super) fn take_open_answer(&mut self, configurations: &Configurations) -> bool {
         std::mem::take(&mut self.is_answer_open) && (configurations.is_saving() || self.unconfirmed > 0)
     }
 
-    /// Starts to wait until a quorum has saved the configuration that was just activated. The client that requested the
-    /// configuration must not get its response before then. The caller must send the leader a `sync` with the returned
-    /// session id. The wait ends when the leader answers that `sync`.
+    /// Holds back the response to a client's `reconfig` until a quorum has saved the configuration that was just
+    /// activated. The caller must send the leader a `sync` with the returned session id. The wait ends when the leader
+    /// answers that `sync`.
     ///
     /// Returns `None` if no client of this server requested the configuration. It also returns `None` if the new
     /// configuration changes the leader.
@@ -76,9 +75,9 @@ impl Reconfiguration {
         self.leaves.is_some()
     }
 
-    /// Finishes the reconfiguration once both this server and a quorum have saved the new configuration. This call
-    /// sends the `reconfig` response if a client is waiting for it. It also performs a step-down that
-    /// `leave_when_saved` has scheduled. If it has just sent a response, however, the step-down waits for a later turn.
+    /// Finishes the reconfiguration once both this server and a quorum have saved the new configuration. If a client is
+    /// waiting for the `reconfig` response, sends it. Any step-down that `leave_when_saved` has scheduled happens now,
+    /// or in a later turn if a response was just sent.
     pub(super) fn finish_if_saved(&mut self, cx: &mut Context<'_>) -> Step {
         if cx.configurations.is_saving() || self.unconfirmed > 0 {
             return Ok(());
@@ -109,7 +108,7 @@ pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u
         let is_current = is_awaited || zab.phase() >= LearnerPhase::AwaitUpToDate;
         if is_current && !can_keep(cx.configurations.active(), text) {
             // With `reconfigEnabled` off, this server cannot switch to the new configuration. An acknowledgment would
-            // tell the leader that it will switch. So the server stops following the leader instead.
+            // promise that switch, so the server stops following the leader instead.
             cx.abstain();
             return Err(StepDown::because(
                 "the ensemble was reconfigured, and reconfigEnabled is false on this server",

@@ -15,8 +15,8 @@
 //! and keeps its own old files on disk.
 //!
 //! In two cases, the member refuses to follow the winner. The first is that the winner's history began later than the
-//! member's. This holds even if the winner has reached a higher epoch. The second is that the member's data comes from
-//! a standalone server. Such data has no epoch, so the election cannot compare it with the winner's history.
+//! member's, even if the winner has reached a higher epoch. The second is that the member's data comes from a
+//! standalone server. Such data has no epoch, so the election cannot compare it with the winner's history.
 //!
 //! A member that has refused to follow keeps its data and serves no clients. It does not vote in elections, so the
 //! others continue without it. It still checks periodically for a leader, because the operator may have changed the
@@ -31,16 +31,16 @@ use crate::zab::Learner;
 
 /// Returns the leader's history id if this member should save it now. A member without data saves the id at once.
 ///
-/// A member with data saves the id only after it has adopted the leader's data. At that point, the member saves the
-/// leader's epoch as its current epoch, and saves the id with it. `current` is `Some` only for that save.
+/// A member with data saves the id only after it has adopted the leader's data. It then saves the id together with its
+/// new current epoch. `current` is that epoch, or `None` if this save does not set the current epoch.
 pub(super) fn history_to_save(zab: &Learner, cx: &Context<'_>, current: Option<Epoch>) -> Option<HistoryId> {
     let leaders = zab.leaders_history();
     let is_taken_over = current.is_some() || cx.core.log_end() == Zxid::ZERO;
     (is_taken_over && leaders != HistoryId::UNKNOWN).then_some(leaders)
 }
 
-/// Saves the leader's history id on its own. A member normally saves this id together with the leader's new epoch. But
-/// a member that rejoins within the same epoch has no new epoch to save, so it needs this function.
+/// Saves only the leader's history id. A member normally saves this id together with the leader's new epoch. But a
+/// member that rejoins within the same epoch has no new epoch to save, so it needs this function.
 pub(super) fn save_leaders_history(zab: &Learner, cx: &mut Context<'_>) {
     let leaders = zab.leaders_history();
     if leaders != HistoryId::UNKNOWN && leaders != cx.disk.epochs().history {
@@ -48,8 +48,8 @@ pub(super) fn save_leaders_history(zab: &Learner, cx: &mut Context<'_>) {
     }
 }
 
-/// Returns the local data that would be lost if the leader's snapshot `state` replaced the tree. The trees are compared
-/// only if there are signs that the leader's history differs from this server's. Otherwise the result is `None`.
+/// Returns the local data that would be lost if the leader's snapshot `state` replaced the tree. If there is no sign
+/// that the leader's history differs from this server's, returns `None` without comparing the trees.
 pub(super) fn loss_by(zab: &Learner, cx: &Context<'_>, state: &Tree) -> Option<Loss> {
     let is_suspect = zab.is_of_another_history() || zab.is_suspect_rollback(state.view().zxid());
     is_suspect.then(|| cx.core.pipeline().view().loss_by(state.view()))?
@@ -64,7 +64,7 @@ pub(super) fn must_not_lose(zab: &Learner, cx: &Context<'_>, loss: &Loss) -> boo
     // znode that was created before the leader's history began cannot belong to that history.
     let may_be_leaders =
         cx.disk.epochs().history == HistoryId::UNKNOWN && zab.leaders_history().began_by(loss.oldest.0.cast_unsigned());
-    // Do not refuse a leader only because its history id differs. Apache servers do not send history ids to their
+    // A different history id is not enough to refuse a leader. Apache servers do not send history ids to their
     // learners. So once an Apache server has led, members with different ids may still share most znodes.
     was_standalone
         || loss.survivors == 0
@@ -73,12 +73,12 @@ pub(super) fn must_not_lose(zab: &Learner, cx: &Context<'_>, loss: &Loss) -> boo
 }
 
 /// Returns the local data that this server would lose by following a "younger" leader. Such a leader has a different
-/// history and a lower epoch than this server. The handshake with it fails before it can send a snapshot, so its tree
-/// is unknown. This function therefore assumes that the leader's tree is empty.
+/// history and a lower epoch than this server. The handshake with that leader fails before a snapshot arrives. The
+/// leader's tree is therefore unknown, and this function treats it as empty.
 pub(super) fn loss_to_younger(zab: &Learner, cx: &Context<'_>) -> Option<Loss> {
-    // Return `None` while the operator is still restoring the ensemble from a snapshot file. During a restore, this
-    // member must keep voting and soon try again to join. Returning a loss would instead make it refuse the leader and
-    // leave the ensemble.
+    // Return `None` while the operator is still restoring the ensemble from a snapshot file. Returning `Some` would
+    // make this member refuse the leader and leave the ensemble. During a restore, the member must keep voting and soon
+    // try to join again.
     let is_younger = zab.epoch() == Epoch(0)
         && !zab.awaits_restore()
         && zab.leaders_history().contradicts(cx.disk.epochs().history)

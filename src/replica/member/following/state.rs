@@ -57,8 +57,8 @@ pub(crate) struct Following {
     /// The number of pings from the leader that this server has not answered yet. It delays its answers while it saves
     /// a configuration, because an answer also confirms that the configuration is saved.
     unanswered_pings: u32,
-    /// The records that are not yet durable, kept for latency metrics. Consecutive records with the same creation time
-    /// share one entry. An entry holds their last zxid, their creation time and their count.
+    /// The records that are not yet durable, kept for latency metrics. Each entry covers consecutive records with the
+    /// same creation time, and holds `(last zxid, creation time, number of records)`.
     unacknowledged: VecDeque<(Zxid, WallTime, u64)>,
 }
 
@@ -70,8 +70,8 @@ enum Phase {
     },
     /// Serves clients.
     Serving {
-        /// Set while this member is "in doubt", which means that it may have lost acknowledged writes. The member has
-        /// recovered all those writes once its log is durable up to this zxid.
+        /// `Some` while this member is "in doubt", which means that it may have lost acknowledged writes. The doubt
+        /// ends once the member's log is durable up to this zxid.
         proves_at: Option<Zxid>,
     },
 }
@@ -145,9 +145,10 @@ impl Following {
     /// Reconnects to the same leader, without an election, and requests a snapshot. This is needed when the leader's
     /// records do not match the local history.
     ///
-    /// This server skips the election, because an election could start an endless cycle of failures. To request a
-    /// snapshot, a follower hides its history from the leader. Such a follower does not count towards the quorum that
-    /// establishes an epoch. This is harmless with the current leader, whose epoch is already established.
+    /// This server skips the election, because it can safely request a snapshot only from the current leader. To
+    /// request a snapshot, a follower hides its history from the leader. Such a follower does not count towards the
+    /// quorum that establishes an epoch. The current leader has already established its epoch, so it no longer needs
+    /// that quorum.
     ///
     /// But a newly elected leader may need this server for its quorum, for example if only two members are left. If
     /// this server hides its history, the new leader gets no quorum. If this server shows its history, synchronization

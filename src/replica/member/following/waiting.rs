@@ -82,9 +82,8 @@ impl Waiting {
         self.connection
     }
 
-    /// Prepares the open batch for this write, so that the client's earlier reads do not see it. A read sees the tree
-    /// as it is at the end of a batch segment. So if a read lies between two writes of the client, this function
-    /// ensures that they are in different segments.
+    /// Keeps the client's earlier reads from seeing this write. Reads see the tree only at the end of a batch segment,
+    /// so two writes with a read between them must go into different segments.
     pub(super) fn begin_write(&self, core: &mut Core) {
         core.begin_write(self.connection, self.after_read);
     }

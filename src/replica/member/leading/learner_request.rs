@@ -23,8 +23,8 @@ impl LearnerRequest {
         Self { request, identities, owner: Owner::learner(link.0) }
     }
 
-    /// Notes that the server `owner` now owns the request's session. If a different server forwarded the request, the
-    /// request will fail with "session moved". It fails even if the session moves back before the request is processed.
+    /// Notes that the request's session now belongs to the server `owner`. Unless that server forwarded the request,
+    /// the request will fail with "session moved", even if the session moves back in the meantime.
     pub(super) fn note_session_owner(&mut self, owner: Owner) {
         if self.owner != owner && self.owner != Owner::BARRED {
             self.owner = Owner::MOVED;

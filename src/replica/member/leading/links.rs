@@ -149,9 +149,8 @@ impl Links {
         }
     }
 
-    /// Returns a link that has claimed the id `server` while another link was already using that id. The leader holds
-    /// back the first packet of such a *contesting* link. This function removes that packet, and returns it with the
-    /// link.
+    /// Returns a *contesting* link: one that claimed the id `server` while another link was using it. Also removes and
+    /// returns the contesting link's first packet, which the leader has held back.
     pub(super) fn take_contested(&mut self, server: ServerId) -> Option<(LinkId, QuorumPacket)> {
         let (link, entry) = self.links.iter_mut().find(|(_, link)| link.contested() == Some(server))?;
         match std::mem::replace(&mut entry.greeting, Greeting::Delivered) {

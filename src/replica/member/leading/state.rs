@@ -71,12 +71,12 @@ enum Phase {
 
 /// Methods that start and end the leader role.
 impl Leading {
-    /// Starts leading after this server has won an election. The server may be in doubt, which means that it may have
-    /// lost acknowledged writes. Such a server can still win once it has heard from all other voters.
+    /// Starts leading after this server has won an election. Even a server that is in doubt (it may have lost
+    /// acknowledged writes) can win, once it has heard from all other voters.
     pub(crate) fn start(cx: &mut Context<'_>, mut options: zab::Options) -> Self {
-        // A leader that is in doubt must not truncate a follower that is ahead of it. The follower's extra records may
-        // be acknowledged writes that the leader has lost. ZAB allows such a truncation during a pending
-        // reconfiguration, but only if `is_counted` is true.
+        // During a pending reconfiguration, ZAB may truncate a follower that is ahead of the leader. Clearing
+        // `is_counted` prevents this. A leader in doubt must clear it, because the follower's extra records may be
+        // acknowledged writes that the leader has lost.
         options.is_counted = !doubt::is_in_doubt(cx);
         options.is_named = options.history != HistoryId::UNKNOWN;
         if !options.is_named {
@@ -338,9 +338,9 @@ impl Leading {
         strangers::log_if_stranger(&self.zab, &self.links, link);
     }
 
-    /// Decides whether to accept or close the new connections that claim the server id `server`. Another connection was
-    /// already using that id when they arrived. They therefore had to wait while the leader resolved the host names
-    /// configured for `server`. `addresses` is the result of that lookup.
+    /// Accepts or closes each new connection that claimed the id `server` while another connection was using it. These
+    /// connections have waited for the leader to resolve the host names configured for `server`. `addresses` is the
+    /// result of that lookup.
     fn decide_contests(&mut self, cx: &mut Context<'_>, server: ServerId, addresses: &[IpAddr]) -> Step {
         while let Some((link, greeting)) = self.links.take_contested(server) {
             if strangers::is_taken(&self.zab, &self.links, cx.now(), link, server, addresses) {
@@ -418,8 +418,8 @@ impl Leading {
         if self.zab.take_key_news() { self.update_key(cx.core) } else { Ok(()) }
     }
 
-    /// Performs the actions that the last packet caused. Call this before reading the next packet. The leader must
-    /// process a forwarded request before any later packet can change the leader's state.
+    /// Performs the actions that the last packet caused. Call this before reading the next packet, which could change
+    /// the leader's state while a forwarded request is still unprocessed.
     fn drive_between_packets(&mut self, cx: &mut Context<'_>) -> Step {
         while let Some(action) = self.zab.poll_between() {
             self.perform(cx, action)?;
@@ -521,8 +521,7 @@ impl Leading {
         self.zab.revalidated(link, session, reopened.is_ok());
     }
 
-    /// Keeps alive the sessions for which a learner reports client activity. Sessions that have moved to another server
-    /// are not kept alive.
+    /// Renews the sessions that a learner reports as active, except those that have moved to another server.
     fn touch_for_learner(&mut self, cx: &mut Context<'_>, link: LinkId, touched: Vec<(SessionId, i32)>) {
         let (now, is_stranger) = (cx.now(), strangers::is_limited(&self.zab, cx, link));
         let sessions = cx.core.pipeline_mut().sessions_mut();
@@ -749,9 +748,8 @@ impl Leading {
     /// Answers the client that requested a reconfiguration, once this server and a quorum of the new configuration have
     /// saved that configuration.
     ///
-    /// A leader that has decided to step down (`leaves`) waits only until the configuration is on its own disk. It does
-    /// not wait for the quorum. If it is handing over to another leader, its learners have already left, or the wait
-    /// for them has timed out.
+    /// A leader that has decided to step down (`leaves`) waits only for its own disk. In a handover to another leader,
+    /// it has already waited for its learners, until they left or a timeout expired.
     pub(crate) fn finish_reconfiguration_if_saved(&mut self, cx: &mut Context<'_>) -> Step {
         if cx.configurations.is_saving() {
             return Ok(());

@@ -122,8 +122,8 @@ pub(super) fn restrict(zab: &Leader, cx: &Context<'_>, link: LinkId, learner: &m
     let (session, owner, sessions) = (request.session, request.owner, cx.core.pipeline().sessions());
     let may_act = match request.op {
         OpCode::CREATE_SESSION => return is_created_at(cx, server, session) && !sessions.is_live(session),
-        // Allow `sync`, because it uses no session. Dropping one would also disrupt later `sync` requests. The learner
-        // would mistake the next answer for the answer to the dropped request, because it matches them by order.
+        // Allow `sync`, because it uses no session. Also, the learner matches `sync` answers to requests by order. If
+        // one request were dropped, later answers would go to the wrong requests.
         OpCode::SYNC => return true,
         OpCode::CLOSE_SESSION => is_created_at(cx, server, session),
         _ => request.identities.iter().all(|id| id.scheme == "ip"),
@@ -132,8 +132,8 @@ pub(super) fn restrict(zab: &Leader, cx: &Context<'_>, link: LinkId, learner: &m
     if may_act {
         return can_take_session(zab, cx, link, session);
     }
-    // Check whether this learner owns the session. A session that is not live on the leader may be a local session,
-    // which only the learner knows. So assume that the learner owns such a session.
+    // Check whether this learner owns the session. If the session is not live on the leader, assume that the learner
+    // owns it. It may be a local session, which only the learner knows.
     let is_held_here = !sessions.is_live(session) || sessions.owner(session) == Some(owner);
     learner.bar();
     is_held_here
@@ -153,8 +153,8 @@ pub(super) fn can_take_session(zab: &Leader, cx: &Context<'_>, link: LinkId, ses
 }
 
 /// Whether the session id proves that `server`, which is in no configuration, created the session. The top byte of a
-/// session id is the low byte of its creator's server id. The id of a configured member may have the same low byte as
-/// `server`. Either of them could then be the creator, so the result is false.
+/// session id is the low byte of its creator's server id. If a configured member's id has the same low byte as
+/// `server`, either could be the creator, so the result is false.
 fn is_created_at(cx: &Context<'_>, server: ServerId, session: SessionId) -> bool {
     let is_of = |server: ServerId| session.0 >> 56 == (server.0 << 56) >> 56;
     let mut members = [Some(cx.configurations.active()), cx.configurations.last_seen()]

@@ -69,9 +69,8 @@ fn a_member_stops_abstaining_when_disk_space_is_freed() {
     assert_eq!(world.standings()[1..], [Standing::Leading, Standing::Following]);
 }
 
-/// A member that had no disk space for the leader's snapshot must keep sitting out elections. After the failed
-/// installation, the member reopens its log, and the log reports free space. That report is misleading, because the log
-/// has not yet tried to allocate any.
+/// A member sits out elections after it had no disk space to install the leader's snapshot. It then reopens its log,
+/// and the log reports free space without having tried to allocate any. The member must ignore that report.
 #[test]
 fn a_member_without_space_for_a_snapshot_abstains_even_if_its_log_reports_space() {
     let mut world = led();
@@ -164,9 +163,8 @@ fn a_stalled_request_is_rejected_if_its_session_moved_while_it_waited() {
     assert!(world.servers[&3].core().pipeline().view().znode("/left-behind").is_none());
 }
 
-/// A learner that runs out of memory leaves the ensemble, and rejoins later. It has to leave because it cannot reject
-/// committed writes, and applying more of them could crash it. It has to rejoin because only transactions from the
-/// leader can delete znodes and so free its memory.
+/// A learner that runs out of memory leaves the ensemble, because it cannot reject committed writes and could crash
+/// while applying them. It rejoins later, because only the leader's transactions can delete znodes and so free memory.
 #[test]
 fn a_follower_without_memory_leaves_and_comes_back() {
     let mut world = led();

@@ -233,9 +233,9 @@ fn without_reconfig_enabled_each_server_keeps_its_own_configuration() {
     assert!((1..=3).all(|id| world.membership(id).version == 0 && world.shown(id).ends_with("version=0")));
 }
 
-/// A follower must not mistake a mere change of the configuration's version for a reconfiguration. An Apache leader
-/// sets that version to the first zxid of its epoch. Without the fix for ZOOKEEPER-3829, it does so even if
-/// `reconfigEnabled` is off.
+/// An Apache leader sets the configuration's version to the first zxid of its epoch. Without the fix for
+/// ZOOKEEPER-3829, this happens even if `reconfigEnabled` is off. A follower must not mistake the new version for a
+/// reconfiguration.
 #[test]
 fn a_member_without_reconfig_enabled_accepts_the_epochs_first_zxid_as_config_version() {
     let mut world = World::new();

@@ -67,7 +67,7 @@ fn moving_a_session_to_another_member_closes_its_old_connection() {
             world.come(second, session);
             assert!(world.is_closed(first, CONNECTION), "{role}: from {first} to {second}");
             assert!(!world.is_closed(second, SECOND), "{role}: from {first} to {second}");
-            // The session moves back before the first server has received any other message.
+            // The session moves straight back to the first server, with no other request in between.
             world.come(first, session);
             assert!(world.is_closed(second, SECOND), "{role}: from {second} back to {first}");
             world.run(1_500);
@@ -93,9 +93,9 @@ fn closing_a_session_through_its_old_server_closes_its_current_connection() {
 }
 
 /// A session moves to a second server, while its old connection to the first server stays open. The first server must
-/// close that connection as soon as the session ends or moves back. Otherwise the client on that connection could
-/// believe that it still holds its locks. Closing it at the next request would be too late, because the client may stay
-/// silent for a long time.
+/// close the old connection as soon as the session ends or moves back to that server. Otherwise the client on the old
+/// connection could believe that it still holds its locks. The server must not wait for that client's next request,
+/// because the client may stay silent for a long time.
 #[test]
 fn the_old_connection_is_closed_when_its_session_ends_or_moves_back() {
     for role in ["participant", "observer"] {
@@ -179,9 +179,9 @@ fn time_without_a_lease_does_not_count_against_sessions() {
     world.run(8_500);
     assert!(world.servers[&3].serves_until() < world.now().instant && is_live(&world));
     world.paused.clear();
-    // The session must survive for at least one more second. It had 3 s left when the leader's lease expired. When the
-    // leader regains its lease, it extends the session by the time that it spent without a lease. It rounds this
-    // extension down to whole ticks, so the session may have less than 3 s left.
+    // The session had 3 s left when the leader's lease expired. On regaining the lease, the leader extends the session
+    // by the time spent without a lease, rounded down to whole ticks. So the session may now have less than 3 s left,
+    // but it must survive for at least 1 s.
     world.run(1_000);
     assert!(world.standings()[2] == Standing::Leading && is_live(&world), "the client has time to reconnect");
     world.run(6_000);

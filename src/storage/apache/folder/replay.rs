@@ -65,8 +65,8 @@ pub(super) struct Replay {
 struct Suspect {
     damage: StorageError,
     /// Whether the record is a torn write, meaning that its file ends before the record is complete. This is normal if
-    /// the server was killed while writing. After a torn write, replay also accepts a later log file that starts a new
-    /// epoch.
+    /// the server was killed while writing. Unlike other corrupted records, a torn write is harmless even if it ends
+    /// the log, or if a new epoch starts after it.
     is_torn: bool,
 }
 
@@ -148,9 +148,8 @@ impl Replay {
                 Next::Damaged { offset, what, next } => {
                     let damage = StorageError::damaged(&name, offset, what);
                     if next.is_some_and(|next| next > HEADER_LEN as u64) && lowest > self.last() {
-                        // Do not skip this corrupted record, because the replay needs its transaction. Continuing with
-                        // the next record would also be unsafe. The bytes that look like the next record could be
-                        // client data inside the corrupted one.
+                        // Do not skip this corrupted record, because the replay needs its transaction. Also, the bytes
+                        // that look like the next record could be client data inside the corrupted one.
                         self.damaged(damage)?;
                     } else {
                         self.suspect = Some(Suspect { damage, is_torn: false });

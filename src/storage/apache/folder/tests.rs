@@ -169,9 +169,8 @@ fn a_damaged_snapshot_is_refused_and_a_missing_one_too() {
         let mut cut = files.clone();
         cut.get_mut("snapshot.5").expect("it is there").truncate(place);
         // A file that is cut inside its digest trailer is still valid, because that trailer is optional. The only
-        // exception is a cut that leaves exactly 21 bytes of the digest trailer. A snapshot can also end with a zxid
-        // trailer, which is 21 bytes long. The reader mistakes the remaining bytes for a zxid trailer and rejects the
-        // file.
+        // exception is a cut that leaves exactly 21 bytes of the digest trailer. A snapshot can also end with a 21-byte
+        // zxid trailer. The reader therefore mistakes the remaining bytes for a zxid trailer, and rejects the file.
         let is_whole = place >= len - DIGEST_PART_LEN && place != len - DIGEST_PART_LEN + 21;
         assert_eq!(read_files(&cut, Damage::Refuse).is_ok(), is_whole, "cut at {place} of {len}");
     }

@@ -1,6 +1,6 @@
 //! Tests of the files that the log core must keep. Learners may need old segments, so the log must retain them and stay
-//! readable while it grows. A leader's snapshot from an unrelated history replaces the local state, and the files of
-//! that old state must be kept too.
+//! readable while it grows. When a leader's snapshot from an unrelated history replaces the local state, the files of
+//! the replaced state must be kept too.
 
 use super::*;
 use crate::storage::log::read_between;

@@ -121,7 +121,8 @@ fn after_joining(mut disk: SimDisk) -> SimDisk {
 #[test]
 fn a_member_that_has_lost_records_is_in_doubt_and_falls_back_to_the_epoch_of_its_data() {
     let states = history();
-    // Three cases: the log is replaced by an older copy, the log is lost, or the log is lost before the first snapshot.
+    // Three cases: an older copy replaces the log; the log is lost but snapshots remain; the log is lost and no
+    // snapshot exists yet.
     for (log, snapshots) in [(&states[&120].0, 200), (&Files::new(), 200), (&Files::new(), 49)] {
         stays_in_doubt(&after_joining(mixed(log, &states[&snapshots].0)));
     }

@@ -63,8 +63,8 @@ fn commits_during_catch_up_are_sent_from_the_log_then_from_memory_then_live() {
     assert_eq!(kinds(&actions(&mut leader), B), [PacketType::PROPOSAL], "live");
 }
 
-/// A quorum of followers can commit records before they are durable in the leader's own log. The leader must wait until
-/// they are durable before it reads them from that log for a learner.
+/// With a quorum of followers, the leader can commit a record that is not yet durable in its own log. The leader must
+/// not read such a record from its log to send it to a learner.
 #[test]
 fn only_durable_records_are_read_from_the_log() {
     let (mut leader, mut history) = sending_snapshot();

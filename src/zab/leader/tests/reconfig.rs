@@ -1,4 +1,5 @@
-//! Tests how the leader handles a reconfiguration: the quorums that it needs, joining learners and its own removal.
+//! Tests how the leader handles a reconfiguration: which quorums it needs, and what happens when a learner joins or the
+//! leader is removed.
 
 use super::*;
 
@@ -184,8 +185,8 @@ fn a_reconfiguration_needs_both_quorums_and_earlier_proposals_only_the_old_one()
     let made = reconfigure(&mut leader, "server.1=a:1:2\nserver.4=d:1:2\nserver.5=e:1:2", 2);
     propose(&mut leader, 3);
     actions(&mut leader);
-    // Only proposal 1 commits. Servers 1, 2 and 3 acknowledge, and they are a quorum of the old configuration. The
-    // later proposals also need a quorum of the new configuration, where only server 1 has acknowledged.
+    // Servers 1, 2 and 3 acknowledge all three proposals. They are a quorum of the old configuration, but not of the
+    // new one. Proposals 2 and 3 need both quorums, so only proposal 1 commits.
     let caused = all_acknowledge(&mut leader, &[A, B], 3);
     assert_eq!(caused.last(), Some(&committed(1)));
     assert_eq!(kinds(&caused, A), [PacketType::COMMIT]);
@@ -385,8 +386,8 @@ fn only_connected_up_to_date_followers_count_as_synced() {
     assert!(leader.synced().any(|server| server == ServerId(9)));
     leader.link_closed(A);
     assert!(!leader.synced().any(|server| server == ServerId(2)));
-    // Server 2 returns with an empty disk, so it may have lost acknowledged writes. It does not count until it has
-    // acknowledged UPTODATE, which confirms that its history is complete.
+    // Server 2 returns with an empty disk, so it may have lost acknowledged writes. It counts as synced only after it
+    // has acknowledged UPTODATE, which confirms that its history is complete.
     leader.link_opened(NOW, A);
     for packet in [follower_info(2, 4), ack_epoch(-1, zxid(4, 7)), ack(START)] {
         feed(&mut leader, A, packet);
@@ -404,9 +405,9 @@ fn a_second_concurrent_reconfiguration_panics() {
     reconfigure(&mut leader, "server.1=a:1:2", 2);
 }
 
-/// A reconfiguration commits while a joining server is still synchronizing. The leader must then close that server's
-/// link. Otherwise the server would later receive the reconfiguration as an ordinary committed record. It would never
-/// activate the new configuration.
+/// If a reconfiguration commits while a joining server is still synchronizing, the leader must close that server's
+/// link. Otherwise the server would later receive the reconfiguration as an ordinary committed record, and would never
+/// activate it.
 #[test]
 fn a_joining_server_that_has_not_acknowledged_new_leader_connects_again_after_a_reconfiguration() {
     let mut leader = leading();

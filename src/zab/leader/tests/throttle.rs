@@ -4,7 +4,7 @@ use super::*;
 
 const STEP: Duration = Duration::from_millis(1);
 const RECORD_BYTES: u64 = 1000;
-/// The ensemble commits one record per step, unless the leader slows it down.
+/// The commit rate in bytes per second when the leader does not slow down commits: one record per `STEP`.
 const FULL_RATE: u64 = 1000 * RECORD_BYTES;
 const SNAPSHOT_BYTES: u64 = 500 * RECORD_BYTES;
 const VOTER: i64 = 3;

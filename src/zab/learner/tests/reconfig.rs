@@ -34,8 +34,8 @@ fn a_configuration_is_seen_before_it_is_logged_and_activated_on_commit() {
     let data = Bytes::from([&to_lead(3)[..], &record].concat());
     let caused = feed(&mut learner, [QuorumPacket::with_data(PacketType::INFORMANDACTIVATE, zxid(5, 1), data)]);
     assert_eq!(caused, [seen.clone(), logged.clone(), LearnerAction::Commit(zxid(5, 1)), activated]);
-    // A plain COMMIT does not activate the configuration. The leader sends it instead of COMMITANDACTIVATE when a newer
-    // configuration has already replaced this one.
+    // A plain COMMIT does not activate the configuration. The leader sends COMMIT instead of COMMITANDACTIVATE when a
+    // newer configuration has already replaced this one.
     let mut learner = in_diff(false);
     let caused = feed(&mut learner, [proposal, commit(zxid(5, 1))]);
     assert_eq!(caused, [seen, logged, LearnerAction::Commit(zxid(5, 1))]);
