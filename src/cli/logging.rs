@@ -168,7 +168,11 @@ impl Shared {
             let _ = io::stderr().write_all(&bytes);
             bytes.clear();
             if dropped > 0 {
-                tracing::warn!(target: "server", dropped, "log lines were dropped: standard error is read too slowly");
+                tracing::warn!(
+                    target: "server",
+                    dropped,
+                    "log lines were dropped because stderr is blocked or too slow; check the log collector or disk"
+                );
             }
         }
     }

@@ -198,8 +198,8 @@ pub fn expect_log(data_dir: &Path, data_log_dir: &Path) {
         tracing::warn!(
             target: "storage",
             file = %expected.display(), %error,
-            "cannot create a marker file in dataDir; without it, this server may not notice at startup that its \
-             transaction log is missing (unmounted dataLogDir). Fix the error before the next restart"
+            "cannot create a marker file in dataDir; if dataLogDir is ever lost or unmounted, this server may start \
+             without its transaction log and not notice. Fix the error before the next restart"
         );
     }
 }

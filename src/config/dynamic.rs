@@ -241,8 +241,8 @@ impl DynamicFiles {
             tracing::warn!(
                 target: "ensemble",
                 %error,
-                "cannot back up the dynamic configuration file to dataDir. zoo.cfg is a symlink, and the only copy \
-                 is next to its target; do not replace the target's folder"
+                "cannot back up the dynamic configuration file to dataDir. Its only copy is in the folder that the \
+                 zoo.cfg symlink points into; do not replace that folder"
             );
         }
         let is_beside = self.static_file.as_ref() == Some(&self.in_data_dir);

@@ -101,8 +101,8 @@ fn create_folder(folder: &Path) -> io::Result<()> {
             Err(error) => tracing::warn!(
                 target: "import",
                 link = %place.display(), %error,
-                "cannot write next to the folder that the {APACHE_FOLDER} symlink points to; exporting to a regular \
-                 folder that replaces the symlink, possibly on another disk"
+                "cannot create the export folder next to the target of the {APACHE_FOLDER} symlink. The export will \
+                 replace the symlink with a regular folder. Check that the exported data is on the intended disk"
             ),
         }
     }

@@ -47,9 +47,9 @@ pub(super) fn log_kept_files(folders: &[PathBuf]) {
     tracing::warn!(
         target: "ensemble",
         folder = names(folders), command, copies_to = %data_dir.display(),
-        "replacing this member's data with the leader's snapshot. The old files are renamed to *.replaced, and deleted \
-         after two more snapshots or when the disk is full. To inspect them, run the command in the field `command`, \
-         and start a standalone server on the copy"
+        "replacing this member's data with the leader's snapshot. The old files are kept as *.replaced until two more \
+         snapshots are written or the disk is full. To inspect them, copy them with the command shown here, then start \
+         a standalone server with the `copies_to` path as its dataDir"
     );
 }
 

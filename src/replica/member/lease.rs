@@ -85,7 +85,7 @@ impl Lease {
         if !std::mem::replace(&mut self.has_logged_expiry, has_expired) && has_expired {
             tracing::warn!(
                 target: "ensemble",
-                "no recent heartbeat from the leader or quorum, so this server is delaying responses to clients; check \
+                "heartbeats from other servers are overdue, so this server is delaying responses to clients; check \
                  the network, or raise tickTime"
             );
         }

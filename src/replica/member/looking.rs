@@ -106,9 +106,9 @@ impl Looking {
         tracing::warn!(
             target: "ensemble",
             ?missing,
-            "not voting, because this member may have lost acknowledged writes. It must first hear from the missing \
-             voters: start them. If they are permanently lost, or this member is new, create the file `initialize` in \
-             this member's dataDir and restart this member"
+            "this member may have lost acknowledged writes and will not vote until it hears from the missing voters. \
+             Start those servers. If they are permanently lost, or if this member is new, create the file `initialize` \
+             in this member's dataDir and restart this member"
         );
     }
 

@@ -149,9 +149,9 @@ fn can_keep(own: &Membership, leaders_text: &[u8]) -> bool {
     tracing::error!(
         target: "ensemble",
         leader_config = %text, add_to_zoo_cfg = format!("version={version:x}"),
-        "cannot join the ensemble: it was reconfigured, but reconfigEnabled is false on this server. Set \
-         reconfigEnabled=true on all servers and restart this one. Or, if zoo.cfg lists the correct members, add the \
-         line from the field `add_to_zoo_cfg` to zoo.cfg and restart"
+        "cannot join the ensemble: it was reconfigured, but reconfigEnabled is false on this server. If zoo.cfg lists \
+         the correct members, add the line from the field `add_to_zoo_cfg` to zoo.cfg and restart. Otherwise, set \
+         reconfigEnabled=true on all servers and restart this one"
     );
     false
 }
