@@ -58,7 +58,7 @@ pub enum Event {
     /// The state that the caller has reloaded from disk after the log was truncated. The caller sends this event after
     /// [`Report::Truncated`].
     Reloaded(Box<Reloaded>),
-    /// A timer event, sent several times per tick.
+    /// A periodic timer event, sent several times per `tickTime`.
     Tick,
 
     /// The ensemble configurations (committed and proposed) are durable. This event is sent once per

@@ -37,8 +37,8 @@
 //! A third file holds the history id ([`HistoryId`]). By comparing ids, this server can tell whether it has the same
 //! history as its leader. When a save changes both the id and the epochs, it writes the id file first.
 //!
-//! If the id file is damaged or missing, the id is unknown. The server then compares its whole state with the leader's
-//! before it adopts the leader's state.
+//! If the id file is damaged or missing, the id is unknown. The server then relies on other signs of an unrelated
+//! history, such as the creation times of its znodes.
 //!
 //! ```text
 //! epochs.history: offset size

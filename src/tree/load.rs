@@ -46,8 +46,8 @@ pub enum LoadError {
 pub struct Part {
     options: NodeOptions,
     znodes: Leaves<Znode>,
-    /// The entries for the parents' child maps, in the order in which the znodes arrived. Every znode except the root
-    /// has one entry.
+    /// One entry for each znode except the root, in the order in which the znodes were loaded. Each entry later goes
+    /// into the child map of the znode's parent.
     names: Leaves<ChildName>,
     siblings: Vec<Siblings>,
     digest: u64,

@@ -193,8 +193,9 @@ impl Subtrees {
         for znode in gone {
             self.shift(head, znode.path(), usage(znode).negated());
         }
-        // A version newer than `was` may have reused a total for another znode, and linked it to a different parent.
-        // Restore the links first, because the next loop follows them.
+        // The entry with a znode's totals links to the entry of its parent. A version newer than `was` may have reused
+        // an entry for another znode, and changed that link. Restore the links first, because the next loop follows
+        // them.
         for znode in &back {
             self.link(was, znode.children.subtree(), znode.path());
         }

@@ -46,8 +46,8 @@ pub(super) fn update_mark_after_election(cx: &mut Context<'_>, outcome: &Outcome
         if !cx.options.is_new() {
             tracing::warn!(
                 target: "ensemble",
-                "this member was elected leader but may have lost acknowledged writes; no other voter reported newer \
-                 data"
+                "this member now leads although it may have lost acknowledged writes, because no other voter reported \
+                 newer data; check whether recent writes are missing"
             );
         }
         save_mark(cx, false);

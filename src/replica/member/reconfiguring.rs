@@ -102,9 +102,9 @@ fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>
     if !recovered.same_members(newest) {
         tracing::warn!(
             target: "ensemble",
-            znode_members = %members, add_to_zoo_cfg = format!("version={version:x}"),
-            "the member list in /zookeeper/config is newer than the configured list, so electing a leader now needs a \
-             quorum in each list. To use only the configured list, add the line from the field `add_to_zoo_cfg` to \
+            znode_members = %members,
+            "the znode /zookeeper/config has a newer member list than the configuration files, so an election now \
+             needs a quorum in both lists. To use only the list in the files, add the line `version={version:x}` to \
              zoo.cfg and restart"
         );
     }

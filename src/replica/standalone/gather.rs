@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn batches_are_rarely_held_if_clients_do_not_write_again() {
-        // Model clients that do not write again in time: each batch is held for a second write that never arrives.
+        // Simulate clients that do not write again in time. Each batch waits for another write, which never arrives.
         let mut gathering = Gathering::default();
         let (mut now, mut held) = (Instant(0), Duration::ZERO);
         for _ in 0..10_000 {

@@ -271,7 +271,8 @@ impl Votes {
     pub(super) fn withdraw_outdated(&self) {
         let is_outdated = |vote: &[u8]| Notification::decode(vote).is_ok_and(|vote| vote.state == ServerState::Looking);
         for peer in self.peers.borrow_mut().values_mut() {
-            // An empty vote is never written, but it still makes this server dial the peer.
+            // Replace each outdated vote with an empty one. An empty vote is never sent, but it still makes this server
+            // dial the peer.
             for vote in [&mut peer.unsent, &mut peer.last_sent].into_iter().flatten().filter(|vote| is_outdated(vote)) {
                 *vote = Arc::new([]);
             }

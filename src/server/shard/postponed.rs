@@ -113,8 +113,9 @@ impl Postponed {
         self.serve_or_hold(connection, watches, is_affected)
     }
 
-    /// Whether the shard may now answer the connection's oldest pending request. If not, the connection is held: it
-    /// starts no new requests until all postponed changes have fired.
+    /// Whether the shard may answer the connection's oldest pending request now. If not, that request waits and the
+    /// connection is *held*. The shard starts no new request from a held connection until it has fired the watches of
+    /// all postponed changes.
     fn admits_response(&mut self, connection: &mut Connection, watches: &WatchTable) -> bool {
         let is_affected = match connection.queue().front() {
             Some(Queued::Read { op, body, .. }) => self.affects_request(*op, body),

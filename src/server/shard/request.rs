@@ -339,9 +339,8 @@ impl State {
     fn write(&mut self, slot: u32, header: RequestHeader, body: &[u8], now: Instant) {
         let connection = self.connections.get_mut(slot).expect("the connection being read exists");
         if self.standing == Standing::ReadOnly && header.op != OpCode::CLOSE_SESSION {
-            // Reject the write, as Apache's `ReadOnlyRequestProcessor` does, but send no response if the write follows
-            // `closeSession`. A non-empty queue indicates that case, because no other request is queued in read-only
-            // mode.
+            // Reject the write, as Apache's `ReadOnlyRequestProcessor` does. In read-only mode, only `closeSession` is
+            // ever queued. Respond only if the queue is empty, because a write after `closeSession` gets no response.
             if connection.queue().is_empty() {
                 put_header_reply(&mut connection.out, header.xid, self.version.zxid(), ErrorCode::NOT_READ_ONLY);
                 connection.stats.answered(header.op, header.xid, self.version.zxid(), now);

@@ -1,7 +1,7 @@
 //! Lists a shard's connections and watches for the web console.
 //!
-//! Unlike `cons` and `wchp`, a survey runs in short slices and copies a bounded amount. Clients are served between the
-//! slices, so the result does not describe one exact moment.
+//! Such a listing is called a *survey*. Unlike the commands `cons` and `wchp`, a survey runs in short slices and limits
+//! how much data it copies. Clients are served between the slices, so the result does not describe one exact moment.
 
 use std::rc::Rc;
 

@@ -17,8 +17,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use super::random::Random;
 use super::records::{Txn, record, through_wire, txn};
 use crate::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};

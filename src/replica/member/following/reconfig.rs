@@ -148,9 +148,9 @@ fn can_keep(own: &Membership, leaders_text: &[u8]) -> bool {
     }
     tracing::error!(
         target: "ensemble",
-        leader_config = %text, add_to_zoo_cfg = format!("version={version:x}"),
+        leader_config = %text,
         "cannot join the ensemble: it was reconfigured, but reconfigEnabled is false on this server. If zoo.cfg lists \
-         the correct members, add the line from the field `add_to_zoo_cfg` to zoo.cfg and restart. Otherwise, set \
+         the correct members, add the line `version={version:x}` to it and restart. Otherwise, set \
          reconfigEnabled=true on all servers and restart this one"
     );
     false

@@ -99,15 +99,15 @@ pub(super) fn refuse(zab: &Learner, cx: &mut Context<'_>, loss: &Loss) -> StepDo
     );
     tracing::error!(
         target: "ensemble",
-        "this member refuses to follow the leader, which lacks this member's znodes. To keep this member's data and \
-         discard the leader's: stop all members, move the other members' data folders away, start this member, then \
-         start the others"
+        "this member refuses to follow the leader, which lacks some of this member's znodes. To keep this member's \
+         data and discard the leader's: stop all members, move the other members' data folders away, start this \
+         member, then start the others"
     );
     tracing::error!(
         target: "ensemble",
         command = discard_command(cx.options.data_folders()),
-        "this member refuses to follow the leader, which lacks this member's znodes. To keep the leader's data and \
-         discard this member's: stop this member, run the command shown here, then start this member"
+        "this member refuses to follow the leader, which lacks some of this member's znodes. To keep the leader's data \
+         and discard this member's: stop this member, run the command shown here, then start this member"
     );
     cx.election.abstain();
     StepDown::because("the leader's state does not contain this member's data")
