@@ -326,6 +326,9 @@ impl Election {
     pub fn established(&mut self, epoch: Epoch) {
         if let Some(current) = &mut self.current {
             current.peer_epoch = i64::from(epoch.0);
+            // The last message is repeated whenever a peer reconnects, so it must show the new epoch. A member that
+            // has lost its disk learns from this epoch that the ensemble has data.
+            self.send_to_voters();
         }
     }
 
@@ -794,6 +797,10 @@ impl Election {
         // Send the outcome to all voters, for two reasons. First, voters that are still looking learn who leads.
         // Second, the outcome becomes our last message, which we resend whenever a peer reconnects. Otherwise we would
         // resend our last vote, which might name a candidate that nobody follows.
+        self.send_to_voters();
+    }
+
+    fn send_to_voters(&mut self) {
         for peer in self.voters.iter().copied().filter(|peer| *peer != self.options.my_id).collect::<Vec<_>>() {
             self.send(peer);
         }

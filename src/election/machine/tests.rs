@@ -478,9 +478,15 @@ fn the_established_epoch_is_reported_1732() {
     election.handle(at(1), ServerId(1), &says(Looking, 3, 5, 1));
     election.tick(at(201));
     assert_eq!(election.vote().peer_epoch, 1);
+    actions(&mut election);
     election.established(Epoch(2));
     assert_eq!(election.vote().peer_epoch, 2);
-    actions(&mut election);
+    // Every voter gets the epoch at once, because a peer that reconnects first receives the last message again.
+    let epochs = actions(&mut election).into_iter().filter_map(|action| match action {
+        ElectionAction::Send { to, notification } => Some((to.0, notification.peer_epoch)),
+        _ => None,
+    });
+    assert_eq!(epochs.collect::<Vec<_>>(), [(1, 2), (2, 2)]);
     election.handle(at(400), ServerId(2), &says(Looking, 2, 5, 3));
     let told = actions(&mut election);
     assert!(
@@ -707,6 +713,7 @@ fn a_designated_leader_needs_no_election_unless_it_fails() {
         assert_eq!((outcome.leader, outcome.role, outcome.vote.zxid), (ServerId(leader), role, Zxid::new(Epoch(1), 9)));
         // The reply to a looking peer carries this server's new role and the leader's established epoch.
         election.established(Epoch(2));
+        actions(&mut election);
         let other = if my_id == 1 { 2 } else { 1 };
         election.handle(at(0), ServerId(other), &says(Looking, other, 5, 1));
         assert_eq!(sent(&mut election), [(other, role, leader, 1)]);

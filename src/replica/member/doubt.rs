@@ -73,8 +73,8 @@ pub(super) fn mark_if_others_have_history(cx: &mut Context<'_>) {
 
 /// Saves the in-doubt mark when this member has no data and is about to receive a leader's snapshot at `zxid`.
 ///
-/// The election normally causes the mark earlier. But Apache servers repeat their last vote on a new connection,
-/// however old it is. A vote from the ensemble's first election shows no data.
+/// The election normally causes the mark earlier. But an Apache server repeats its last vote on a new connection,
+/// however old that vote is. A vote from the ensemble's first election shows no data.
 pub(super) fn mark_if_snapshot_has_history(cx: &mut Context<'_>, zxid: Zxid) {
     // The first leader of an ensemble starts at this zxid.
     let has_history = zxid > Zxid::new(Epoch(1), 0);

@@ -112,11 +112,6 @@ impl Peers {
         self.votes.notify(to, bytes);
     }
 
-    /// Stops repeating the votes of the last election. Call this when the server starts to serve clients.
-    pub(super) fn withdraw_votes(&self) {
-        self.votes.withdraw_outdated();
-    }
-
     /// The servers with an open election connection to this one.
     pub(super) fn contacts(&self) -> Vec<ServerId> {
         self.votes.contacts()

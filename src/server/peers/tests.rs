@@ -12,7 +12,7 @@ use crate::rt::executor::{self, sleep, spawn, spawn_local, timeout};
 use crate::rt::inbox::{self, Sender};
 use crate::rt::socket::Stream;
 use crate::server::learner_stream::{LearnerStream, Piece, Start};
-use crate::wire::election::{FRAME_MAX, Hello, HelloForm, Notification, ServerState, put_frame, read_frame};
+use crate::wire::election::{FRAME_MAX, Hello, HelloForm, put_frame, read_frame};
 
 /// Timeout for every step of these tests.
 const LIMIT: Duration = Duration::from_secs(20);
@@ -250,32 +250,6 @@ fn the_smaller_id_is_dialled_back_and_the_last_vote_is_sent_again() {
         assert_eq!(id, 1, "the server redials after the connection breaks");
         let mut third = Other::dial(own_port, 9, their_port).await;
         assert_eq!(third.vote().await.as_deref(), Some(&b"newer"[..]), "the last vote is sent again");
-    });
-}
-
-#[test]
-fn a_server_that_serves_repeats_its_leader_but_not_its_votes_from_the_election() {
-    on_executor("votes-outdated", || async {
-        let (own, theirs) = (listen(), listen());
-        let (own_port, their_port) = (own.local_addr().port(), theirs.local_addr().port());
-        let members = membership(&[(1, 1, own_port), (9, 2, their_port)]);
-        let mut server = Server::start(options(1, &members), vec![own]);
-        for (state, is_repeated) in [(ServerState::Looking, false), (ServerState::Following, true)] {
-            let (leader, zxid, mut vote) = (ServerId(9), Zxid::ZERO, Vec::new());
-            Notification { state, leader, zxid, election_epoch: 1, peer_epoch: 0, version: 1, config: None }
-                .encode(&mut vote);
-            server.notify(9, &vote);
-            let mut first = Other::dial(own_port, 9, their_port).await;
-            assert_eq!(first.vote().await.as_ref(), Some(&vote));
-
-            server.peers.withdraw_votes();
-            let mut second = Other::dial(own_port, 9, their_port).await;
-            // The server repeats a vote as soon as it has accepted the connection, and so before it reads from it.
-            second.send(b"theirs").await;
-            server.notification().await;
-            server.notify(9, b"answer");
-            assert_eq!(second.vote().await.unwrap(), if is_repeated { vote } else { b"answer".to_vec() });
-        }
     });
 }
 

@@ -4,7 +4,7 @@
 //! - The server with the larger id opens the connection. The server with the smaller id dials only to ask the other
 //!   one to dial back.
 //! - A new vote replaces an unsent one. The last sent vote is repeated on a new connection, because it may have been
-//!   lost. Once this server serves clients, it no longer repeats the votes that it cast during the election.
+//!   lost.
 //! - While a vote is pending, its recipient is redialed with a growing pause. When an unreachable server comes back,
 //!   the first vote that it receives is therefore the current one.
 //! - A peer can use only a bounded amount of memory, and the work for its input is proportional to the input's size.
@@ -32,9 +32,7 @@ use crate::rt::executor::{sleep, spawn_local, timeout};
 use crate::rt::listener::{Accepted, Listener};
 use crate::rt::resolver::Resolver;
 use crate::rt::socket::Stream;
-use crate::wire::election::{
-    ElectionDecodeError, HELLO_ADDRESSES_MAX, Hello, HelloForm, Notification, ServerState, put_frame, read_frame,
-};
+use crate::wire::election::{ElectionDecodeError, HELLO_ADDRESSES_MAX, Hello, HelloForm, put_frame, read_frame};
 
 /// Maximum number of accepted connections whose handshake is pending. At the limit, a new connection evicts the oldest.
 /// A legitimate peer is unlikely to be the oldest, because its handshake takes only one round trip.
@@ -261,21 +259,6 @@ impl Votes {
         match &peer.connection {
             Some(connection) => connection.to_send.set(),
             None => self.dial(to, peer),
-        }
-    }
-
-    /// Withdraws the votes that this server cast while it was looking for a leader. Call this when it starts to serve.
-    ///
-    /// Such a vote shows the data from before the election. If it were repeated later, a member that has lost its disk
-    /// would underestimate what it has lost. The member gets a current answer when it sends its own vote.
-    pub(super) fn withdraw_outdated(&self) {
-        let is_outdated = |vote: &[u8]| Notification::decode(vote).is_ok_and(|vote| vote.state == ServerState::Looking);
-        for peer in self.peers.borrow_mut().values_mut() {
-            // Replace each outdated vote with an empty one. An empty vote is never sent, but it still makes this server
-            // dial the peer.
-            for vote in [&mut peer.unsent, &mut peer.last_sent].into_iter().flatten().filter(|vote| is_outdated(vote)) {
-                *vote = Arc::new([]);
-            }
         }
     }
 

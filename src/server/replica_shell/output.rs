@@ -7,7 +7,7 @@ use super::stopwatch::Stopwatch;
 use crate::ids::ServerId;
 use crate::pipeline::CONFIG_PATH;
 use crate::quorum::{HostPort, Membership};
-use crate::replica::message::{Gathered, Part, Question, Standing, ToShard};
+use crate::replica::message::{Gathered, Part, Question, ToShard};
 use crate::replica::{Action, Replica};
 use crate::rt::clock;
 use crate::rt::inbox::Sender;
@@ -146,10 +146,6 @@ impl Output {
                 if shard == 0 {
                     self.watch.role_changed(*standing, clock::now());
                     self.audit(Recorder::role_ended);
-                    let has_leader = matches!(standing, Standing::Leading | Standing::Following | Standing::Observing);
-                    if has_leader && let Some(peers) = &self.peers {
-                        peers.withdraw_votes();
-                    }
                 }
                 self.announce(version);
             }

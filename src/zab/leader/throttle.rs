@@ -32,6 +32,9 @@ const DELAY_MAX: Duration = Duration::from_secs(1);
 /// A limit lasts at most this many times as long as the round that caused it.
 const ROUNDS_MAX: u32 = 16;
 
+/// The maximum duration of a limit. A learner can make a round last as long as it likes.
+const LIMIT_TIME_MAX: Duration = Duration::from_secs(600);
+
 /// Timers fire late. Later commits may make up for this much lost time.
 const SLACK: Duration = Duration::from_millis(10);
 
@@ -122,7 +125,7 @@ impl Leader {
         let bytes_per_second = (rate / 2).max(piece_bytes.saturating_mul(PIECES_PER_SECOND_MIN));
         // A voter that lacks only one piece gets it at once, and then joins.
         if behind_bytes > piece_bytes && (1..rate).contains(&bytes_per_second) {
-            let (began, expires_at) = (self.now, self.now + took * ROUNDS_MAX);
+            let (began, expires_at) = (self.now, self.now + LIMIT_TIME_MAX.min(took * ROUNDS_MAX));
             let limit = Limit { link, bytes_per_second, behind_bytes, began, expires_at, resumes_at: began };
             self.throttle = Throttle::On(limit);
             self.act(LeaderAction::Throttled { server: self.links[&link].server, bytes_per_second });
@@ -143,7 +146,7 @@ impl Leader {
     /// Returns how many of the acknowledged batches may commit now.
     pub(super) fn batches_allowed(&self) -> usize {
         let Throttle::On(limit) = &self.throttle else { return usize::MAX };
-        let is_crowded = limit.time_for(self.outstanding_bytes) > DELAY_MAX
+        let is_crowded = limit.resumes_at.since(self.now) + limit.time_for(self.outstanding_bytes) > DELAY_MAX
             || self.outstanding.len() >= OUTSTANDING_MAX / 2
             || self.outstanding_bytes >= OUTSTANDING_BYTES_MAX / 2;
         usize::from(limit.resumes_at <= self.now || is_crowded)
