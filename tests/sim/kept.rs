@@ -79,6 +79,7 @@ const LATER: &[u64] = &[
     246025, // A leader with a full disk could not withdraw the session key, and a voter waited for that forever.
     333282, // Checker: the response to `closeSession` on a connection whose session had moved.
     346783, // The same.
+    450553, // Checker: a removed server had accepted a later epoch, and so could not follow the leader.
 ];
 
 pub fn seeds() -> impl Iterator<Item = u64> {

@@ -12,7 +12,7 @@ use crate::apache;
 use crate::linear;
 use crate::network::server_id;
 use crate::plan::Plan;
-use crate::server::Server;
+use crate::server::{Crash, Server};
 use crate::world::{Figures, World};
 
 /// The virtual time within which clients must make progress once a quorum is healed.
@@ -135,6 +135,7 @@ fn phases(world: &mut World) {
     world.heal(&all, &[]);
     must_progress(world, "with all servers", PROGRESS_WRITES, |_| true);
     must_settle(world, &all);
+    admit_removed_servers(world);
     must_join(world);
     must_agree(world);
     world.probe();
@@ -199,6 +200,23 @@ fn must_progress(world: &mut World, what: &str, writes: u64, is_owed: impl Fn(&W
         let done: Vec<u64> =
             world.clients.iter().zip(&goals).map(|(client, goal)| goal.saturating_sub(client.writes_done)).collect();
         world.check(Err(format!("no progress {what}: servers {standings:?}, writes missing {done:?}")));
+    }
+}
+
+/// Restarts the leader while a removed server has accepted a later epoch, as the operating guide advises. Such a server
+/// cannot follow the leader, and only a member may cause an election (seed 450553).
+fn admit_removed_servers(world: &mut World) {
+    let leader = |world: &World| world.servers.iter().position(|server| server.standing() == Some(Standing::Leading));
+    while let Some(leader) = leader(world).filter(|_| world.violation.is_none()) {
+        let is_locked_out = |(index, server): (usize, &Server)| {
+            !world.ledger.configuration().members.contains_key(&server_id(index))
+                && server.accepted_epoch > world.servers[leader].current_epoch
+        };
+        if !world.servers.iter().enumerate().any(is_locked_out) {
+            return;
+        }
+        world.crash(leader, Crash::Kill);
+        must_progress(world, "after a restart of the leader", PROGRESS_WRITES, |_| true);
     }
 }
 

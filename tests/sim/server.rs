@@ -92,6 +92,8 @@ pub struct Server {
     pub is_in_doubt: bool,
     /// The currentEpoch that the server has last read or saved.
     pub current_epoch: Epoch,
+    /// The acceptedEpoch that the server has last read, or asked its disk to save.
+    pub accepted_epoch: Epoch,
     /// The server is not started before this time.
     pub back_at: u64,
     /// The backup of the log: its last zxid and its files.
@@ -125,6 +127,7 @@ impl Server {
             has_served: false,
             is_in_doubt: false,
             current_epoch: Epoch(0),
+            accepted_epoch: Epoch(0),
             back_at: 0,
             log_copy: None,
             is_refusing: false,
@@ -464,6 +467,7 @@ impl World {
         (ensemble.membership, ensemble.last_seen) = self.files(server);
         let mut epochs = recovered.epochs;
         self.servers[server].current_epoch = epochs.current;
+        self.servers[server].accepted_epoch = epochs.accepted;
         if self.sabotages(Sabotage::ForgottenOrigin) {
             epochs.history = HistoryId::of_existing_data(0);
         }
@@ -762,6 +766,9 @@ impl World {
             }
             Command::SaveEpochs(change) => {
                 let current = change.current;
+                if let Some(accepted) = change.accepted {
+                    self.servers[server].accepted_epoch = accepted;
+                }
                 self.trace(|| format!("server {server} saves {change:?}"));
                 self.note(14, current.map_or(0, |epoch| u64::from(epoch.0)));
                 if let Some(process) = self.process(server) {
