@@ -130,30 +130,8 @@ impl World {
         is_quorum(self.ledger.configuration())
             && servers.iter().all(|server| {
                 let (committed, next) = self.files(*server);
-                is_quorum(&committed)
-                    && next.is_none_or(|next| is_quorum(&next) && !self.needs_longer_log(servers, &committed, &next))
+                is_quorum(&committed) && next.is_none_or(|next| is_quorum(&next))
             })
-    }
-
-    /// Whether `servers` must wait for another server before they can have a leader. This can happen if a new voter
-    /// (one that `next` adds) has a longer log than every old voter.
-    ///
-    /// The new voter itself can lead only if a quorum of the old voters knows `next`. Otherwise an old voter leads. If
-    /// that leader has logged the reconfiguration, the reconfiguration may have been committed. The servers that are
-    /// absent or ahead of the leader may also form a quorum of `next`. In that case, they may have committed records
-    /// that the leader lacks, so the leader must not truncate those records (seed 197391). The operating guide lists
-    /// this limit.
-    fn needs_longer_log(&self, servers: &[usize], committed: &Membership, next: &Membership) -> bool {
-        let rank = |server: usize| (self.servers[server].current_epoch, self.ledger.truths[server].last());
-        let old_voters = servers.iter().filter(|server| committed.is_participant(server_id(**server)));
-        let Some(leader @ (_, leaders_last)) = old_voters.map(|server| rank(*server)).max() else { return false };
-        let (followers, others): (Vec<usize>, Vec<usize>) =
-            (0..self.servers.len()).partition(|server| servers.contains(server) && rank(*server) <= leader);
-        let knows_next = |server: &usize| self.files(*server).1.is_some_and(|own| own.version == next.version);
-        leaders_last.0 >= next.version
-            && !Ledger::is_quorum(committed, servers.iter().copied().filter(knows_next))
-            && !Ledger::is_quorum(next, followers.into_iter())
-            && Ledger::is_quorum(next, others.into_iter())
     }
 
     /// Whether all these servers have committed or discarded the proposed configuration.

@@ -75,11 +75,12 @@ const LATER: &[u64] = &[
     177389, // Simulator: like 5428, after a reconfiguration.
     182592, // Checker: the log was purged before a learner asked for it.
     195039, // The confirmation of one reconfiguration released the response to the next.
-    197391, // Checker: a new voter had the longest log, and no old voter could safely truncate it.
+    197391, // A new voter had the longest log, and no old voter could safely truncate it.
     246025, // A leader with a full disk could not withdraw the session key, and a voter waited for that forever.
     333282, // Checker: the response to `closeSession` on a connection whose session had moved.
     346783, // The same.
     450553, // Checker: a removed server had accepted a later epoch, and so could not follow the leader.
+    489250, // A new voter had logged records after a reconfiguration that the leader lost, and no election succeeded.
 ];
 
 pub fn seeds() -> impl Iterator<Item = u64> {

@@ -57,7 +57,8 @@ impl Leader {
     }
 
     /// Sends a transaction to all followers. At the same time, the caller appends the transaction to the leader's log.
-    /// This function never waits.
+    /// This function never waits. A transaction that follows an uncommitted reconfiguration is sent only after that
+    /// reconfiguration commits.
     ///
     /// At the last zxid of the epoch, the leader steps down instead of proposing (ZOOKEEPER-1277). The caller then
     /// drops this transaction and all other uncommitted ones.
@@ -81,6 +82,19 @@ impl Leader {
             return self.step_down(format!("{} proposals wait for a quorum", self.outstanding.len()));
         }
         self.last_proposed = zxid;
+        if !self.withholds(zxid) {
+            self.send_proposal(now, zxid, &record);
+        }
+        self.proposed_bytes += record.len() as u64;
+        self.outstanding_bytes += record.len();
+        assert!(
+            ends_batch || self.reconfiguration != Some(zxid),
+            "reconfiguration {zxid} must end its batch, because later records need a different quorum"
+        );
+        self.outstanding.push_back(Proposal { zxid, record, ends_batch });
+    }
+
+    pub(super) fn send_proposal(&mut self, now: Instant, zxid: Zxid, record: &Bytes) {
         for (id, link) in &mut self.links {
             if link.is_forwarding() && !link.observer {
                 if link.has_joined() {
@@ -90,13 +104,6 @@ impl Leader {
                 self.actions.push_back(LeaderAction::Send { link: *id, packet });
             }
         }
-        self.proposed_bytes += record.len() as u64;
-        self.outstanding_bytes += record.len();
-        assert!(
-            ends_batch || self.reconfiguration != Some(zxid),
-            "reconfiguration {zxid} must end its batch, because later records need a different quorum"
-        );
-        self.outstanding.push_back(Proposal { zxid, record, ends_batch });
     }
 
     /// Call this when the leader's own log is durable up to the zxid `through`.
@@ -186,6 +193,7 @@ impl Leader {
         if let Some(designated) = designated {
             self.activate(designated);
             self.ask_whether_saved();
+            self.send_withheld();
             self.retire_if_alone();
             self.close_paused();
         }

@@ -198,6 +198,9 @@ impl Leader {
             return;
         }
         for Proposal { zxid, record, .. } in &self.outstanding {
+            if self.withholds(*zxid) {
+                break;
+            }
             let packet = QuorumPacket::with_data(PacketType::PROPOSAL, *zxid, record.clone());
             self.actions.push_back(LeaderAction::Send { link: id, packet });
         }

@@ -39,6 +39,27 @@ impl Leader {
         self.options.last_seen = Some(membership);
     }
 
+    /// Whether the leader must keep the proposal `zxid` from its followers for now. It withholds every proposal that
+    /// follows an uncommitted reconfiguration. It also withholds them while it hands over to another leader.
+    ///
+    /// Without this rule, a crash could block all elections (seed 489250 of the simulator). A voter that the
+    /// reconfiguration adds could log later records, which the leader then loses. That voter would have the longest
+    /// log, so the old leader could not lead it. It could not lead either, because some old voters may not know it yet.
+    pub(super) fn withholds(&self, zxid: Zxid) -> bool {
+        self.reconfiguration.is_some_and(|reconfiguration| reconfiguration < zxid) || self.retires_at_tick.is_some()
+    }
+
+    /// Sends the proposals that waited for the reconfiguration that has just committed.
+    pub(super) fn send_withheld(&mut self) {
+        let outstanding = std::mem::take(&mut self.outstanding);
+        for proposal in &outstanding {
+            if !self.withholds(proposal.zxid) {
+                self.send_proposal(self.now, proposal.zxid, &proposal.record);
+            }
+        }
+        self.outstanding = outstanding;
+    }
+
     /// The active configuration.
     pub const fn membership(&self) -> &Arc<Membership> {
         &self.options.membership

@@ -237,7 +237,7 @@ fn a_learner_joining_mid_reconfiguration_gets_the_active_configuration_then_the_
     };
     let (order, text) = new_leader(&mut leader, LinkId(4), follower_info(5, 4));
     let proposal = PacketType::PROPOSAL;
-    assert_eq!(order, [PacketType::DIFF, PacketType::NEWLEADER, proposal, proposal, proposal]);
+    assert_eq!(order, [PacketType::DIFF, PacketType::NEWLEADER, proposal, proposal], "the third one is withheld");
     assert_eq!(text, leader.membership().to_text());
     let (order, text) = new_leader(&mut leader, LinkId(5), info(PacketType::OBSERVERINFO, 6, 4));
     assert_eq!(order, [PacketType::DIFF, PacketType::NEWLEADER]);
@@ -422,4 +422,28 @@ fn a_joining_server_that_has_not_acknowledged_new_leader_connects_again_after_a_
     assert!(is_closed(&caused, d, "reconfigured"), "{caused:?}");
     assert_eq!(kinds(&caused, d), []);
     assert_eq!(leader.phase(), LeaderPhase::Established);
+}
+
+/// Seed 489250 of the simulator: a new voter must not log more than the reconfiguration until that has committed.
+#[test]
+fn proposals_after_a_reconfiguration_are_sent_only_when_it_commits() {
+    let stays = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2";
+    let leaves = "server.2=b:1:2\nserver.3=c:1:2";
+    for (text, expected) in [
+        (stays, &[PacketType::COMMITANDACTIVATE, PacketType::PING, PacketType::PROPOSAL][..]),
+        (leaves, &[PacketType::COMMITANDACTIVATE]),
+    ] {
+        let mut leader = leading();
+        reconfigure(&mut leader, text, 1);
+        propose(&mut leader, 2);
+        assert_eq!(actions(&mut leader), []);
+        // Server 3 reconnects, and also gets only the reconfiguration.
+        let caused = join(&mut leader, LinkId(9), follower_info(3, 4), zxid(4, 7), &history());
+        assert_eq!(kinds(&caused, LinkId(9)).iter().filter(|kind| **kind == PacketType::PROPOSAL).count(), 1);
+
+        let caused = all_acknowledge(&mut leader, &[A, LinkId(9)], 1);
+        assert_eq!([kinds(&caused, A), kinds(&caused, LinkId(9))], [expected; 2]);
+        propose(&mut leader, 3);
+        assert_eq!(kinds(&actions(&mut leader), A).len(), usize::from(text == stays), "no gap after a handover");
+    }
 }
