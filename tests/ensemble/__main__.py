@@ -320,8 +320,8 @@ def wiped(ensemble, load):
         ensemble.wipe(victim)
         known = ensemble[victim].log_length()
         back(ensemble, load, victim)
-        # Our member may serve a moment before its vote counts. Until then, the ensemble cannot lose another member.
-        ensemble.wait("its vote counts", lambda: ensemble[victim].kind != "zoo" or "vote now counts" in ensemble[victim].log(known))
+        if ensemble[victim].kind == "zoo" and "its vote does not count" not in ensemble[victim].log(known):
+            raise Wrong(f"{victim} did not notice that it had lost its data")
 
 
 class SmallDisk:
@@ -427,7 +427,7 @@ def wiped_under_full_load(ensemble, load):
     host, port = ensemble.addresses()[leader]
     with writing(f"{host}:{port}", data=10_000) as is_writing:
         wait_for_writes(ensemble, leader, 2_000)
-        known = ensemble[follower].log_length()
+        known, snapshots = ensemble[follower].log_length(), snapshots_sent(ensemble, leader)
         ensemble.spawn([follower])
         ensemble.wait("the leader's state", lambda: "installing snapshot from leader" in ensemble[follower].log(known)
                       or ensemble[follower].mode() == "follower")
@@ -435,7 +435,9 @@ def wiped_under_full_load(ensemble, load):
         ensemble.pause(follower)
         wait_for_writes(ensemble, leader, 20_000)
         ensemble.resume(follower)
-        wait_for_join(ensemble, leader, follower, known, is_writing)
+        wait_for_join(ensemble, follower, known, is_writing)
+    if (sent := snapshots_sent(ensemble, leader) - snapshots) != 1:
+        raise Wrong(f"the leader has sent {sent} snapshots")
     load.progress()
     return "the leader slowed down writes" if "slowing down writes" in ensemble[leader].log() else None
 
@@ -454,21 +456,24 @@ def slow_installation(ensemble, load):
     host, port = ensemble.addresses()[leader]
     with writing(f"{host}:{port}", keys=5_000, data=10_000, rate=500) as is_writing:
         wait_for_writes(ensemble, leader, 6_500)
-        known = ensemble[follower].log_length()
+        known, snapshots = ensemble[follower].log_length(), snapshots_sent(ensemble, leader)
         ensemble.spawn([follower])
-        wait_for_join(ensemble, leader, follower, known, is_writing)
+        wait_for_join(ensemble, follower, known, is_writing)
+    if (sent := snapshots_sent(ensemble, leader) - snapshots) != 1:
+        raise Wrong(f"the leader has sent {sent} snapshots")
     load.progress()
 
 
-def wait_for_join(ensemble, leader, follower, log_start, is_writing):
-    """Waits until an empty follower serves. It must get there with one snapshot, and while the load still runs."""
+def snapshots_sent(ensemble, leader):
+    return int(ensemble.wait("the leader's figures", lambda: ensemble[leader].figures().get("zk_snap_count")))
+
+
+def wait_for_join(ensemble, follower, log_start, is_writing):
+    """Waits until an empty follower serves. It must get there while the load still runs."""
     ensemble.wait("the follower is back", lambda: ensemble[follower].mode() == "follower" or not is_writing())
     if not is_writing():
         raise Wrong(f"{follower} did not come back before the load was over")
     # A busy disk can make the handshake exceed a short initLimit. That retry is harmless, because no data was sent yet.
-    snapshots = ensemble.wait("the leader's figures", lambda: ensemble[leader].figures().get("zk_snap_count"))
-    if snapshots != "1":
-        raise Wrong(f"the leader has sent {snapshots} snapshots")
     if "stopped following" in ensemble[follower].log(log_start).partition("installing snapshot from leader")[2]:
         raise Wrong(f"{follower} lost its connection after it had received the snapshot")
 

@@ -269,6 +269,11 @@ class Member(Server):
             file.seek(start)
             return file.read().decode(errors="replace")
 
+    def is_in_doubt(self):
+        """Whether this member started without data, and its vote does not count yet. It may already serve clients."""
+        log = self.log(self.log_start) if self.kind == "zoo" else ""
+        return log.rfind("its vote does not count") > max(log.rfind("vote now counts"), log.rfind("now leads although"))
+
     def log_length(self):
         return os.path.getsize(self.log_file) if os.path.exists(self.log_file) else 0
 
@@ -416,11 +421,14 @@ class Ensemble:
         return self.wait(f"a leader other than {list(but)}", found, seconds_max)
 
     def wait_settled(self, seconds_max=SERVE_SECONDS_MAX):
-        """Waits until all running members serve clients and agree on one leader. Returns the leader's id."""
+        """Waits until all running members serve clients and agree on one leader, and until all their votes count.
+        Returns the leader's id."""
         def settled():
             modes = self.modes()
             leading = [identity for identity, mode in modes.items() if mode == "leader"]
             if len(leading) != 1 or None in modes.values() or not all(self.members[each].is_started() for each in modes):
+                return None
+            if any(self.members[each].is_in_doubt() for each in modes):
                 return None
             due = {identity: "observer" if identity in self.observers else "follower" for identity in modes}
             due[leading[0]] = "leader"

@@ -52,13 +52,7 @@ pub(super) fn update_mark_after_election(cx: &mut Context<'_>, outcome: &Outcome
         }
         save_mark(cx, false);
     } else if !is_leader && !is_marked && is_in_doubt(cx) && has_past(&outcome.vote) {
-        tracing::warn!(
-            target: "ensemble",
-            leader = outcome.leader.0,
-            "this member has no data but the ensemble does; its vote does not count in elections until it has \
-             synchronized with the leader"
-        );
-        save_mark(cx, true);
+        mark_empty_member(cx);
     }
 }
 
@@ -67,7 +61,7 @@ pub(super) fn update_mark_after_election(cx: &mut Context<'_>, outcome: &Outcome
 /// elect another empty member as leader (seed 101098 of the simulator).
 pub(super) fn mark_if_others_have_history(cx: &mut Context<'_>) {
     if cx.election.has_heard_history() && !cx.disk.epochs_to_be().in_doubt {
-        save_mark(cx, true);
+        mark_empty_member(cx);
     }
 }
 
@@ -79,8 +73,19 @@ pub(super) fn mark_if_snapshot_has_history(cx: &mut Context<'_>, zxid: Zxid) {
     // The first leader of an ensemble starts at this zxid.
     let has_history = zxid > Zxid::new(Epoch(1), 0);
     if has_history && is_in_doubt(cx) && !cx.disk.epochs_to_be().in_doubt {
-        save_mark(cx, true);
+        mark_empty_member(cx);
     }
+}
+
+fn mark_empty_member(cx: &mut Context<'_>) {
+    if !cx.disk.epochs_to_be().in_doubt {
+        tracing::warn!(
+            target: "ensemble",
+            "this member has no data but the ensemble does; its vote does not count in elections until it has \
+             synchronized with the leader"
+        );
+    }
+    save_mark(cx, true);
 }
 
 pub(super) fn save_mark(cx: &mut Context<'_>, in_doubt: bool) {
