@@ -337,9 +337,14 @@ impl Election {
     /// new round.
     pub fn set_membership(&mut self, now: Instant, committed: Arc<Membership>, last_seen: Option<Arc<Membership>>) {
         let same = self.membership.same_members(&committed);
+        let voters_before = self.voters.clone();
         let has_other_vote = self.adopt(committed, last_seen);
-        if (!same || has_other_vote) && self.state == Some(ServerState::Looking) {
-            self.begin_round(now);
+        match self.state {
+            Some(ServerState::Looking) if !same || has_other_vote => self.begin_round(now),
+            Some(ServerState::Looking) | None => {}
+            // The last message to a new voter may be older than the current epoch. See `established`.
+            Some(_) if !self.voters.is_subset(&voters_before) => self.send_to_voters(),
+            Some(_) => {}
         }
     }
 

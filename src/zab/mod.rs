@@ -57,7 +57,8 @@
 //!
 //! A reconfig transaction contains a new configuration, whose version is the transaction's zxid. Until the transaction
 //! commits, the leader needs two quorums: one of the old configuration *and* one of the new. Without both, it can
-//! neither commit later records nor stay leader. After the commit, only the new configuration counts.
+//! neither commit later records nor stay leader. After the commit, only the new configuration counts. The leader
+//! sends later records to its followers only after that commit.
 //!
 //! The other servers also require both quorums, which rules out two leaders during a reconfiguration. Before a server
 //! acknowledges the reconfig transaction, it saves the new configuration as its *last seen* configuration. Until the

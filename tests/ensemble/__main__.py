@@ -31,7 +31,7 @@ from tests.lib.client import Gone
 from tests.lib.ensemble import CONFIG
 from tests.lib.frames import CLOSED, SILENT, Op, frame, path_watch, request
 from tests.lib.scenario import Skip, Wrong, arguments, run, scenario
-from tests.lib.servers import zoo_binary
+from tests.lib.servers import free_port, zoo_binary
 
 SCENARIOS = []
 EPHEMERAL = 1
@@ -524,6 +524,22 @@ def rolling_kill(ensemble, load):
 def reconfigured(ensemble, load):
     """A fourth joins; the leader is removed, then demoted; a follower observes; all restart; the first rejoins"""
     return reconfig.growing_and_shrinking(ensemble, load)
+
+
+@case(config=reconfig.CONFIG)
+def leader_moves(ensemble, load):
+    """The leader gets another quorum port while a follower is down, so the new configuration needs the leader"""
+    leader = ensemble.leader()
+    absent = others(ensemble, leader)[0]
+    ensemble.kill(absent)
+    client_port, _, election_port = ensemble.network.ports[leader]
+    ensemble.network.ports[leader] = (client_port, free_port(), election_port)
+    reconfig.reconfig(ensemble, {leader: "participant"})
+    load.progress()
+    back(ensemble, load, absent)
+    for member in ensemble.members.values():
+        if member.kind == "zoo" and "is ahead of the leader" in member.log():
+            raise Wrong(f"{member.name} was chosen as leader, although a member that it needs was ahead of it")
 
 
 # --- partitions ----------------------------------------------------------------------------------------

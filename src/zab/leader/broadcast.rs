@@ -58,7 +58,7 @@ impl Leader {
 
     /// Sends a transaction to all followers. At the same time, the caller appends the transaction to the leader's log.
     /// This function never waits. A transaction that follows an uncommitted reconfiguration is sent only after that
-    /// reconfiguration commits.
+    /// reconfiguration commits. It is never sent if the reconfiguration chooses another leader.
     ///
     /// At the last zxid of the epoch, the leader steps down instead of proposing (ZOOKEEPER-1277). The caller then
     /// drops this transaction and all other uncommitted ones.

@@ -79,6 +79,7 @@ impl Leader {
     /// Resumes the catch-up of waiting learners. A learner has to wait, for example, when the next records that it
     /// needs are not yet durable in the leader's log. Call this periodically.
     pub fn look_into_log(&mut self, history: &History) {
+        self.synchronize_waiting(self.now, history);
         let waiting = self.links.iter().filter(|(_, link)| link.is_waiting).map(|(id, _)| *id);
         for id in waiting.collect::<Vec<_>>() {
             self.catch_up(id, history);

@@ -176,11 +176,11 @@ impl Leader {
         let link = self.links.get_mut(&id).expect("packet() checked that the link exists");
         link.peer_last = packet.zxid;
         let (server, observer) = (link.server, link.observer);
+        link.stage = Handshake::AwaitEpochQuorum;
         if self.phase > LeaderPhase::CollectingAcks {
-            self.synchronize(now, id, history);
+            self.synchronize_waiting(now, history);
             return Ok(());
         }
-        link.stage = Handshake::AwaitEpochQuorum;
         // A learner sends -1 as its current epoch if it must not count towards the quorum for the new epoch. For
         // example, it does so if it had already accepted the new epoch before this handshake.
         let theirs = u32::try_from(current).ok().map(|current| Summary { current: Epoch(current), last: packet.zxid });
@@ -190,13 +190,34 @@ impl Leader {
             promised.insert(server);
         }
         if self.try_finish_election(now) {
-            for id in self.links_in(Handshake::AwaitEpochQuorum) {
-                self.synchronize(now, id, history);
-            }
+            self.synchronize_waiting(now, history);
         } else if let Some(theirs) = ahead {
             return Err(format!("server {} is ahead of the leader: {theirs:?}, leader: {:?}", server.0, self.summary));
         }
         Ok(())
+    }
+
+    /// Starts to synchronize the learners that have sent ACKEPOCH. Does nothing until a quorum has accepted the epoch.
+    ///
+    /// A voter that a pending reconfiguration adds must wait until a quorum of the old voters has synchronized.
+    /// Otherwise it could be the only server that saves the new epoch before a crash. It would then be ahead of every
+    /// old voter, and could block all elections in the way that [`Leader::withholds`] describes.
+    pub(super) fn synchronize_waiting(&mut self, now: Instant, history: &History) {
+        if self.phase <= LeaderPhase::CollectingAcks {
+            return;
+        }
+        for id in self.links_in(Handshake::AwaitEpochQuorum) {
+            let server = self.links[&id].server;
+            let is_new_voter = self.options.is_participant(server) && !self.options.membership.is_participant(server);
+            let has_old_quorum = || self.options.membership.contains_quorum(self.new_leader_acks.iter().copied());
+            if self.phase == LeaderPhase::Established || !is_new_voter || has_old_quorum() {
+                self.synchronize(now, id, history);
+                if is_new_voter {
+                    // The old voters may have used up most of the leader's time for this phase.
+                    self.sync_progress(now, id);
+                }
+            }
+        }
     }
 
     /// Whether the new epoch is accepted, which requires two things. First, a quorum has promised to follow this epoch.
@@ -291,6 +312,7 @@ impl Leader {
             self.up_to_date(now, id);
         } else if self.options.decides_term(server, observer) {
             self.new_leader_acks.insert(server);
+            self.synchronize_waiting(now, history);
             self.try_establish(now);
         }
         Ok(())

@@ -24,7 +24,8 @@ pub(super) enum Handshake {
     AwaitEpoch,
     /// The leader has sent LEADERINFO and waits for this learner's ACKEPOCH.
     AwaitAckEpoch,
-    /// This learner has sent ACKEPOCH. The leader still waits for ACKEPOCH from a quorum.
+    /// This learner has sent ACKEPOCH. The leader still waits for ACKEPOCH from a quorum. A voter that a pending
+    /// reconfiguration adds also stays in this state until a quorum of the old voters has synchronized.
     AwaitEpochQuorum,
     /// The leader is sending the committed history as fast as the connection allows. The learner gets no new proposals
     /// yet.
@@ -132,8 +133,9 @@ impl Link {
     /// Builds this learner's ping for the ping round `round`. Returns `None` if the learner is not serving yet, or has
     /// too many unanswered pings.
     ///
-    /// `proposed_bytes` is the total size of all proposals so far. When the learner answers the ping, the leader knows
-    /// that the learner has received these bytes.
+    /// `proposed_bytes` is the total size of all proposals so far. When the learner answers the ping, the leader
+    /// assumes that the learner has received these bytes. That is too optimistic while a reconfiguration holds
+    /// proposals back.
     pub(super) fn ping(&mut self, round: u64, proposed_bytes: u64, last_proposed: Zxid) -> Option<QuorumPacket> {
         if self.stage != Handshake::Serving || self.pings.len() >= PINGS_MAX {
             return None;

@@ -168,8 +168,8 @@ impl Leader {
     /// address.
     ///
     /// Otherwise, this server picks a successor among the other voters that have acknowledged at least the zxid
-    /// `through`. The voter with the highest acknowledged zxid wins. If no voter qualifies, this server stays leader
-    /// and must move to its new address.
+    /// `through`. The voter with the highest acknowledged zxid wins. If no voter qualifies, or the others are no quorum
+    /// without this server, this server stays leader and must move to its new address.
     pub(super) fn designated_leader(&self, through: Zxid) -> ServerId {
         let (present, newest) = (&self.options.membership, self.options.newest());
         let my_id = self.options.my_id;
@@ -181,6 +181,12 @@ impl Leader {
             (_, None) => false,
         };
         if newest.is_participant(my_id) && is_same_place {
+            return my_id;
+        }
+        // This server may have logged proposals that it has withheld. It would then be ahead of a successor, and so
+        // could not count towards that successor's quorum.
+        let others = self.links.values().filter(|link| link.has_joined()).map(|link| link.server);
+        if newest.is_participant(my_id) && !newest.contains_quorum(others) {
             return my_id;
         }
         let candidates = self

@@ -245,7 +245,9 @@ fn a_leader_truncates_records_that_no_quorum_can_have_acknowledged() {
         if wins {
             leader.link_opened(NOW, C);
             feed(&mut leader, C, info(PacketType::OBSERVERINFO, 4, 5));
-            let caused = feed(&mut leader, C, ack_epoch(-1, zxid(4, 9)));
+            feed(&mut leader, C, ack_epoch(-1, zxid(4, 9)));
+            leader.epochs_saved(NOW, EPOCH, EPOCH);
+            let caused = feed(&mut leader, A, ack(START));
             assert_eq!(caused[0], sent(C, packet(PacketType::TRUNC, zxid(4, 7))));
         }
     }

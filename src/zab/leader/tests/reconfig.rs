@@ -103,7 +103,8 @@ fn an_observer_with_a_pending_promotion_counts_towards_establishing_the_leader()
         feed(&mut leader, link, ack_epoch(4, zxid(4, 7)));
     }
     leader.epochs_saved(NOW, EPOCH, EPOCH);
-    assert_eq!(feed(&mut leader, A, ack(START)), []);
+    assert_eq!(kinds(&feed(&mut leader, A, ack(START)), C), [PacketType::DIFF, PacketType::NEWLEADER]);
+    assert_eq!(leader.phase(), LeaderPhase::Synchronizing);
     let caused = feed(&mut leader, C, ack(START));
     assert_eq!(caused[0], activate(&Arc::new(Membership::parse_text(text).unwrap()), 1));
     assert_eq!(leader.phase(), LeaderPhase::Established);
@@ -342,7 +343,9 @@ fn strimzi8675_a_leader_keeps_leading_if_it_stays_a_voter_at_the_same_quorum_add
         // The leader keeps leading if only its election and client addresses change, because learners connect to its
         // quorum address.
         ("server.1=a:1:9;2181\nserver.2=b:1:2", 1),
-        ("server.1=a:7:2\nserver.2=b:1:2", 2),
+        ("server.1=a:7:2\nserver.2=b:1:2\nserver.3=c:1:2", 2),
+        // Server 2 would have no quorum without the leader, which may be ahead of it.
+        ("server.1=a:7:2\nserver.2=b:1:2", 1),
         ("server.1=a:1:2:observer\nserver.2=b:1:2\nserver.3=c:1:2", 2),
         // A server of weight 0 never leads.
         ("server.2=b:1:2\nserver.3=c:1:2\ngroup.1=2:3\nweight.2=0", 3),
@@ -446,4 +449,26 @@ fn proposals_after_a_reconfiguration_are_sent_only_when_it_commits() {
         propose(&mut leader, 3);
         assert_eq!(kinds(&actions(&mut leader), A).len(), usize::from(text == stays), "no gap after a handover");
     }
+}
+
+/// If only the new voter saved the epoch before a crash, it would be ahead of every possible leader.
+#[test]
+fn a_new_voter_is_synchronized_only_after_a_quorum_of_the_old_voters() {
+    let text = "server.1=a:1:2\nserver.5=e:1:2\nversion=400000006";
+    let mut leader = Leader::new(changing(Some(text)), NOW, Epoch(4), Epoch(4), zxid(4, 7));
+    for (link, server) in [(A, 2), (B, 5)] {
+        leader.link_opened(NOW, link);
+        feed(&mut leader, link, follower_info(server, 4));
+    }
+    leader.epochs_saved(NOW, EPOCH, Epoch(4));
+    feed(&mut leader, B, ack_epoch(4, zxid(4, 7)));
+    let synchronization = [PacketType::DIFF, PacketType::NEWLEADER];
+    let caused = feed(&mut leader, A, ack_epoch(4, zxid(4, 7)));
+    assert_eq!((kinds(&caused, A), kinds(&caused, B)), (synchronization.to_vec(), vec![]));
+    assert_eq!(feed(&mut leader, A, ack(START)), [], "the leader has not saved the epoch yet");
+    leader.epochs_saved(NOW, EPOCH, EPOCH);
+    leader.look_into_log(&history());
+    assert_eq!(kinds(&actions(&mut leader), B), synchronization);
+    feed(&mut leader, B, ack(START));
+    assert_eq!(leader.phase(), LeaderPhase::Established);
 }
