@@ -136,9 +136,12 @@ impl World {
 
     /// Whether all these servers have committed or discarded the proposed configuration.
     pub fn has_settled(&self, servers: &[usize]) -> bool {
-        servers.iter().all(|server| {
-            let (committed, next) = self.files(*server);
-            *committed == *self.ledger.configuration() && next.is_none()
-        })
+        let newest = self.ledger.configuration();
+        let agreed = self.files(servers[0]).0;
+        // A leader gives the operator's configuration a version when it starts. If it crashes before it saves that
+        // version, an earlier leader's version of the same members may prevail (seed 674225).
+        let is_renamed = !Membership::is_reconfiguration(newest.version) && agreed.version > 0;
+        (*agreed == *newest || is_renamed && agreed.same_members(newest))
+            && servers.iter().all(|server| self.files(*server) == (agreed.clone(), None))
     }
 }

@@ -81,6 +81,7 @@ const LATER: &[u64] = &[
     346783, // The same.
     450553, // Checker: a removed server had accepted a later epoch, and so could not follow the leader.
     489250, // A new voter had logged records after a reconfiguration that the leader lost, and no election succeeded.
+    674225, // Checker: two leaders gave the first configuration a version, and the later one was never saved.
 ];
 
 pub fn seeds() -> impl Iterator<Item = u64> {
