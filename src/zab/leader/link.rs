@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::throttle::Round;
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket, moved_to_bytes};
@@ -189,6 +188,19 @@ impl Link {
     pub(super) fn has_joined(&self) -> bool {
         self.stage >= Handshake::AwaitStart
     }
+}
+
+/// The current round of one learner's catch-up. The module `throttle` explains rounds.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Round {
+    pub(super) began: Instant,
+    /// The round ends when the record with this zxid has been sent.
+    pub(super) through: Zxid,
+    /// The total size of the records that the leader had committed when the round began.
+    pub(super) committed_bytes: u64,
+    /// The size of the records that this round sends, in bytes. `None` in the first round, which sends the snapshot or
+    /// the DIFF.
+    pub(super) bytes: Option<u64>,
 }
 
 /// Detects that a learner's ACK is overdue (Apache's `SyncLimitCheck`). The check times only one unacknowledged

@@ -16,9 +16,8 @@
 
 use std::time::Duration;
 
-use super::link::{Handshake, Link};
+use super::link::{Handshake, Link, Round};
 use super::{Leader, LeaderAction, LinkId, OUTSTANDING_BYTES_MAX, OUTSTANDING_MAX};
-use crate::ids::Zxid;
 use crate::time::Instant;
 use crate::zab::History;
 
@@ -37,19 +36,6 @@ const LIMIT_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// Timers fire late. Later commits may make up for this much lost time.
 const SLACK: Duration = Duration::from_millis(10);
-
-/// The current round of one learner's catch-up.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Round {
-    began: Instant,
-    /// The round ends when the record with this zxid has been sent.
-    through: Zxid,
-    /// The value of [`Leader::committed_bytes`] when the round began.
-    committed_bytes: u64,
-    /// The size of the records that this round sends, in bytes. `None` in the first round, which sends the snapshot or
-    /// the DIFF.
-    bytes: Option<u64>,
-}
 
 /// Whether the leader limits its commit rate.
 #[derive(Clone, Copy, Debug)]
