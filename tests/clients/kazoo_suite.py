@@ -29,7 +29,7 @@ import time
 import xml.etree.ElementTree as ElementTree
 
 from tests import ROOT
-from tests.lib.servers import free_port
+from tests.lib.servers import claim, free_port
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 KAZOO = "2.11.0"
@@ -189,7 +189,8 @@ def free_ports(cluster):
     while True:
         offset = free_port() // 100 * 100
         taken = [number for number in range(offset, offset + 10 * cluster) if not is_free(number)]
-        if not taken and offset > 20000:
+        # Both halves of the suite choose their ports before either has started a server, so claim the block.
+        if not taken and offset > 20000 and claim(f"ports-{offset}"):
             return offset + random.randrange(0, 5) * 10 if cluster == 1 else offset
 
 
