@@ -498,6 +498,22 @@ fn the_established_epoch_is_reported_1732() {
     assert_eq!((election.round(), election.vote().peer_epoch, election.state()), (2, 2, Looking));
 }
 
+/// A server that becomes a voter did not get the message of [`Election::established`].
+#[test]
+fn a_new_voter_is_told_the_established_epoch() {
+    let mut election = looking(3);
+    election.handle(at(1), ServerId(1), &says(Looking, 3, 5, 1));
+    election.tick(at(201));
+    election.established(Epoch(2));
+    actions(&mut election);
+    let promoted = Arc::new(Membership { version: Zxid::new(Epoch(2), 1).0, ..Membership::clone(&plain(4, 0)) });
+    election.set_membership(at(300), plain(3, 1), Some(promoted.clone()));
+    let is_news = |action: &ElectionAction| matches!(action, ElectionAction::Send { to: ServerId(4), notification } if notification.peer_epoch == 2);
+    assert!(actions(&mut election).iter().any(is_news));
+    election.set_membership(at(400), promoted, None);
+    assert_eq!(sent(&mut election), [], "the commit adds no voter");
+}
+
 #[test]
 fn a_server_leads_if_its_peers_follow_it_in_its_current_round() {
     let mut election = looking(3);

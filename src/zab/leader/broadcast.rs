@@ -132,7 +132,7 @@ impl Leader {
         if self.phase != LeaderPhase::Established {
             return;
         }
-        self.lift_limit_if_done();
+        self.end_slowdown_if_done();
         // Each iteration commits only as far as the next reconfiguration, because the proposals after it need a
         // different quorum.
         while self.retires_at_tick.is_none() && self.commit_up_to_a_reconfiguration() {}

@@ -288,7 +288,8 @@ impl Leader {
             return Err(format!("received {:?} instead of the ACK of NEWLEADER", packet.kind));
         }
         let (start, last_proposed) = (self.start_of_epoch(), self.last_proposed);
-        let (deadline, alive) = (now + self.sync_timeout, self.tick + u64::from(self.options.settings.sync_limit));
+        let (deadline, alive) =
+            (now + self.options.settings.sync_timeout(), self.tick + u64::from(self.options.settings.sync_limit));
         let link = self.links.get_mut(&id).expect("packet() checked that the link exists");
         if packet.zxid != start {
             if packet.zxid.counter() == 0 {
@@ -326,7 +327,7 @@ impl Leader {
         }
         self.phase = LeaderPhase::Established;
         self.established = Some(now);
-        self.next_half_tick = Some(now + self.half_tick);
+        self.next_half_tick = Some(now + self.options.settings.half_tick());
         self.half = false;
         self.activate_newest();
         if self.retires_at_tick.is_none() {
@@ -347,7 +348,7 @@ impl Leader {
 
     pub(super) fn up_to_date(&mut self, now: Instant, id: LinkId) {
         self.send(id, QuorumPacket::new(PacketType::UPTODATE, Zxid(-1)));
-        let deadline = now + self.sync_timeout;
+        let deadline = now + self.options.settings.sync_timeout();
         if let Some(link) = self.links.get_mut(&id) {
             link.stage = Handshake::Serving;
             link.deadline = deadline;

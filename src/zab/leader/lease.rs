@@ -68,7 +68,7 @@ impl Leader {
         if self.links.values().all(|link| link.questions.is_empty()) {
             return;
         }
-        let quarter_tick = self.half_tick / 2;
+        let quarter_tick = self.options.settings.half_tick() / 2;
         let covers = |round: Option<Instant>, asked: Instant| round.is_some_and(|round| asked <= round + quarter_tick);
         let confirmed_at = self.rounds.confirmed_at;
         for id in self.links_in(Handshake::Serving) {

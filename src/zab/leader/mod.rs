@@ -43,7 +43,6 @@ mod throttle;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
 use self::broadcast::PendingSync;
 pub use self::keys::KeyPlan;
@@ -311,9 +310,6 @@ pub struct Leader {
     /// The latest time passed in by the caller.
     now: Instant,
     tick: u64,
-    /// `half_tick` and `sync_timeout` are computed once from the options, because every packet needs them.
-    half_tick: Duration,
-    sync_timeout: Duration,
     next_half_tick: Option<Instant>,
     half: bool,
     established: Option<Instant>,
@@ -366,8 +362,6 @@ impl Leader {
             rounds: Rounds::default(),
             now,
             tick: 0,
-            half_tick: options.settings.half_tick(),
-            sync_timeout: options.settings.sync_timeout(),
             next_half_tick: None,
             half: false,
             established: None,
@@ -461,7 +455,8 @@ impl Leader {
 
     fn serve(&mut self, now: Instant, id: LinkId, packet: QuorumPacket) -> Result<(), String> {
         let bad = |error: DecodeError| format!("{:?}: {error}", packet.kind);
-        let (deadline, alive) = (now + self.sync_timeout, self.tick + u64::from(self.options.settings.sync_limit));
+        let (deadline, alive) =
+            (now + self.options.settings.sync_timeout(), self.tick + u64::from(self.options.settings.sync_limit));
         let link = self.links.get_mut(&id).expect("packet() checked that the link exists");
         link.deadline = deadline;
         link.alive_until_tick = alive;
@@ -541,7 +536,7 @@ impl Leader {
             };
             return self.step_down(format!("timed out waiting {what}"));
         }
-        let limit = self.sync_timeout;
+        let limit = self.options.settings.sync_timeout();
         let late: Vec<_> = self
             .links
             .iter()
@@ -563,7 +558,7 @@ impl Leader {
         self.make_room_for_promises(now);
         self.admit_waiting(now);
         if self.phase == LeaderPhase::Established && self.next_half_tick.is_some_and(|at| now >= at) {
-            self.next_half_tick = Some(now + self.half_tick);
+            self.next_half_tick = Some(now + self.options.settings.half_tick());
             self.half_tick_passed();
         }
     }

@@ -39,23 +39,26 @@ impl Leader {
         self.options.last_seen = Some(membership);
     }
 
-    /// Whether the leader must keep the proposal `zxid` from its followers for now. It withholds every proposal that
-    /// follows an uncommitted reconfiguration. It also withholds them while it hands over to another leader.
+    /// Whether the leader must keep the proposal `zxid` from its followers for now. The leader withholds every proposal
+    /// that follows an uncommitted reconfiguration. During a handover to another leader, it withholds all proposals.
     ///
     /// Without this rule, a crash could block all elections (seed 489250 of the simulator). A voter that the
-    /// reconfiguration adds could log later records, which the leader then loses. That voter would have the longest
-    /// log, so the old leader could not lead it. It could not lead either, because some old voters may not know it yet.
+    /// reconfiguration adds could log later records, which the leader then loses. The new voter would have the longest
+    /// log, so it would refuse to follow the old leader. But the new voter could not win an election either, because
+    /// some old voters may not know it yet.
     pub(super) fn withholds(&self, zxid: Zxid) -> bool {
         self.reconfiguration.is_some_and(|reconfiguration| reconfiguration < zxid) || self.retires_at_tick.is_some()
     }
 
-    /// Sends the proposals that waited for the reconfiguration that has just committed.
+    /// Sends the proposals that waited for the reconfiguration that has just committed. A leader that hands over to
+    /// another leader sends nothing.
     pub(super) fn send_withheld(&mut self) {
+        if self.retires_at_tick.is_some() {
+            return;
+        }
         let outstanding = std::mem::take(&mut self.outstanding);
         for proposal in &outstanding {
-            if !self.withholds(proposal.zxid) {
-                self.send_proposal(self.now, proposal.zxid, &proposal.record);
-            }
+            self.send_proposal(self.now, proposal.zxid, &proposal.record);
         }
         self.outstanding = outstanding;
     }

@@ -55,7 +55,7 @@ impl Leader {
     /// joining. Returns `None` if the server is absent. A server that is following also counts as absent after more
     /// than one tick of silence.
     pub fn present(&self, now: Instant, server: ServerId) -> Option<(LinkId, bool)> {
-        let tick = 2 * self.half_tick;
+        let tick = 2 * self.options.settings.half_tick();
         let (id, link) =
             self.links.iter().find(|(_, link)| link.stage > Handshake::Greeting && link.server == server)?;
         let follows = link.stage == Handshake::Serving;

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::*;
 use crate::ids::HistoryId;

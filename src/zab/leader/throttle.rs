@@ -5,14 +5,14 @@
 //!
 //! The leader measures a catch-up in *rounds*. In each round, it sends the records that were committed during the
 //! previous round. Normally, each round is much smaller than the previous one. If a round does not shrink by half, the
-//! leader halves the rate at which it commits. To clients, this looks like a slower disk.
+//! leader starts a *slowdown*: it halves the rate at which it commits. To clients, this looks like a slower disk.
 //!
 //! These rules limit the harm that a very slow or hostile learner can do:
 //! - Only a voter can slow down commits. An observer or a server outside the configuration cannot.
-//! - The limit is at least two pieces of the history per second, which is 8 MiB/s.
-//! - The limit delays a commit by about one second at most ([`DELAY_MAX`]).
-//! - The limit ends if the voter falls further behind, or if it takes too long to join ([`ROUNDS_MAX`]).
-//! - After a limit, the leader runs at full speed for at least as long as that limit lasted.
+//! - The commit rate stays at or above two pieces of the history per second, which is 8 MiB/s.
+//! - A slowdown delays a commit by about one second at most ([`DELAY_MAX`]).
+//! - A slowdown ends if the voter falls further behind, or if the voter takes too long to join ([`ROUNDS_MAX`]).
+//! - After a slowdown, the leader runs at full speed for at least as long as that slowdown lasted.
 
 use std::time::Duration;
 
@@ -21,30 +21,30 @@ use super::{Leader, LeaderAction, LinkId, OUTSTANDING_BYTES_MAX, OUTSTANDING_MAX
 use crate::time::Instant;
 use crate::zab::History;
 
-/// The lowest limit, in pieces ([`History::piece_bytes`]) per second.
+/// The lowest commit rate, in pieces ([`History::piece_bytes`]) per second.
 const PIECES_PER_SECOND_MIN: u64 = 2;
 
-/// The leader exceeds the limit if the waiting proposals would need longer than this to commit. Some clients keep
+/// The leader commits early if the waiting proposals would need longer than this to commit. Some clients keep
 /// sending without waiting for responses. Their proposals would otherwise pile up until the leader steps down.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// A limit lasts at most this many times as long as the round that caused it.
+/// A slowdown lasts at most this many times as long as the round that caused it.
 const ROUNDS_MAX: u32 = 16;
 
-/// The maximum duration of a limit. A learner can make a round last as long as it likes.
-const LIMIT_TIME_MAX: Duration = Duration::from_secs(600);
+/// The maximum duration of a slowdown. A learner can make a round last as long as it likes.
+const SLOWDOWN_MAX: Duration = Duration::from_secs(600);
 
 /// Timers fire late. Later commits may make up for this much lost time.
 const SLACK: Duration = Duration::from_millis(10);
 
-/// Whether the leader limits its commit rate.
+/// Whether the leader is slowing down its commits.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Throttle {
-    /// There is no limit. A round that began before `rests_until` cannot cause one.
+    /// The leader runs at full speed. A round that began before `rests_until` cannot cause a slowdown.
     Off {
         rests_until: Instant,
     },
-    On(Limit),
+    On(Slowdown),
 }
 
 impl Throttle {
@@ -54,11 +54,11 @@ impl Throttle {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Limit {
+pub(super) struct Slowdown {
     /// The link of the voter that is catching up.
     link: LinkId,
     bytes_per_second: u64,
-    /// How far the voter was behind when the limit was set, in bytes. The limit ends if a later round gets larger.
+    /// How far the voter was behind when the slowdown began, in bytes. A larger round ends the slowdown.
     behind_bytes: u64,
     began: Instant,
     expires_at: Instant,
@@ -66,7 +66,7 @@ pub(super) struct Limit {
     resumes_at: Instant,
 }
 
-impl Limit {
+impl Slowdown {
     /// The time that it takes to commit `bytes` at this rate.
     const fn time_for(&self, bytes: usize) -> Duration {
         Duration::from_micros(bytes as u64 * 1_000_000 / self.bytes_per_second)
@@ -88,7 +88,7 @@ impl Leader {
         Round { began: self.now, through: history.last_record(), committed_bytes: self.committed_bytes(), bytes: None }
     }
 
-    /// Starts the next round for the learner on link `id`, if the current round has been sent. Limits the commit rate
+    /// Starts the next round for the learner on link `id`, if the current round has been sent. Starts a slowdown
     /// if the learner gains too slowly.
     pub(super) fn advance_round(&mut self, id: LinkId, history: &History) {
         let next = self.first_round(history);
@@ -101,53 +101,54 @@ impl Leader {
         let gains_slowly = ended.bytes.is_some_and(|sent| sent / 2 < behind_bytes && behind_bytes < 2 * sent);
         let is_rested = matches!(self.throttle, Throttle::Off { rests_until } if rests_until <= ended.began);
         if gains_slowly && is_rested && self.is_joining_voter(&self.links[&id]) {
-            self.set_limit(id, behind_bytes, self.now.since(ended.began), history.piece_bytes() as u64);
+            self.slow_down(id, behind_bytes, self.now.since(ended.began), history.piece_bytes() as u64);
         }
     }
 
     /// Halves the commit rate after a round that took `took`. During that round, `behind_bytes` were committed.
-    fn set_limit(&mut self, link: LinkId, behind_bytes: u64, took: Duration, piece_bytes: u64) {
+    fn slow_down(&mut self, link: LinkId, behind_bytes: u64, took: Duration, piece_bytes: u64) {
         let rate = u64::try_from(u128::from(behind_bytes) * 1_000_000 / took.as_micros().max(1)).unwrap_or(u64::MAX);
         let bytes_per_second = (rate / 2).max(piece_bytes.saturating_mul(PIECES_PER_SECOND_MIN));
         // A voter that lacks only one piece gets it at once, and then joins.
         if behind_bytes > piece_bytes && (1..rate).contains(&bytes_per_second) {
-            let (began, expires_at) = (self.now, self.now + LIMIT_TIME_MAX.min(took * ROUNDS_MAX));
-            let limit = Limit { link, bytes_per_second, behind_bytes, began, expires_at, resumes_at: began };
-            self.throttle = Throttle::On(limit);
+            let (began, expires_at) = (self.now, self.now + SLOWDOWN_MAX.min(took * ROUNDS_MAX));
+            let slowdown = Slowdown { link, bytes_per_second, behind_bytes, began, expires_at, resumes_at: began };
+            self.throttle = Throttle::On(slowdown);
             self.act(LeaderAction::Throttled { server: self.links[&link].server, bytes_per_second });
         }
     }
 
-    /// Removes the limit if the voter has joined or left, or if the limit does not help.
-    pub(super) fn lift_limit_if_done(&mut self) {
-        let Throttle::On(limit) = self.throttle else { return };
-        let round = self.links.get(&limit.link).filter(|link| self.is_joining_voter(link)).and_then(|link| link.round);
-        let gains = |round: Round| self.committed_bytes() - round.committed_bytes <= limit.behind_bytes;
-        if !round.is_some_and(gains) || self.now >= limit.expires_at {
-            self.throttle = Throttle::Off { rests_until: self.now + self.now.since(limit.began) };
+    /// Ends the slowdown if the voter has joined or left, or if the slowdown does not help.
+    pub(super) fn end_slowdown_if_done(&mut self) {
+        let Throttle::On(slowdown) = self.throttle else { return };
+        let round =
+            self.links.get(&slowdown.link).filter(|link| self.is_joining_voter(link)).and_then(|link| link.round);
+        let gains = |round: Round| self.committed_bytes() - round.committed_bytes <= slowdown.behind_bytes;
+        if !round.is_some_and(gains) || self.now >= slowdown.expires_at {
+            self.throttle = Throttle::Off { rests_until: self.now + self.now.since(slowdown.began) };
             self.act(LeaderAction::Unthrottled);
         }
     }
 
     /// Returns how many of the acknowledged batches may commit now.
     pub(super) fn batches_allowed(&self) -> usize {
-        let Throttle::On(limit) = &self.throttle else { return usize::MAX };
-        let is_crowded = limit.resumes_at.since(self.now) + limit.time_for(self.outstanding_bytes) > DELAY_MAX
+        let Throttle::On(slowdown) = &self.throttle else { return usize::MAX };
+        let is_crowded = slowdown.resumes_at.since(self.now) + slowdown.time_for(self.outstanding_bytes) > DELAY_MAX
             || self.outstanding.len() >= OUTSTANDING_MAX / 2
             || self.outstanding_bytes >= OUTSTANDING_BYTES_MAX / 2;
-        usize::from(limit.resumes_at <= self.now || is_crowded)
+        usize::from(slowdown.resumes_at <= self.now || is_crowded)
     }
 
-    /// Delays the next commit, after a commit of `bytes`. Does nothing if the commit rate is not limited.
+    /// Delays the next commit, after a commit of `bytes`. Does nothing outside a slowdown.
     pub(super) fn charge_commit(&mut self, bytes: usize) {
-        if let Throttle::On(limit) = &mut self.throttle {
-            limit.resumes_at = limit.resumes_at.clamp(self.now - SLACK, self.now) + limit.time_for(bytes);
+        if let Throttle::On(slowdown) = &mut self.throttle {
+            slowdown.resumes_at = slowdown.resumes_at.clamp(self.now - SLACK, self.now) + slowdown.time_for(bytes);
         }
     }
 
     /// The time at which delayed commits continue. `None` if no commit is being delayed.
     pub(super) fn commits_resume_at(&self) -> Option<Instant> {
-        let Throttle::On(limit) = &self.throttle else { return None };
-        Some(limit.resumes_at).filter(|at| self.now < *at && !self.outstanding.is_empty())
+        let Throttle::On(slowdown) = &self.throttle else { return None };
+        Some(slowdown.resumes_at).filter(|at| self.now < *at && !self.outstanding.is_empty())
     }
 }

@@ -451,9 +451,9 @@ fn proposals_after_a_reconfiguration_are_sent_only_when_it_commits() {
     }
 }
 
-/// If only the new voter saved the epoch before a crash, it would be ahead of every possible leader.
-#[test]
-fn a_new_voter_is_synchronized_only_after_a_quorum_of_the_old_voters() {
+/// Returns a new leader whose predecessor proposed to add server 5. Server 2 on link A is synchronizing. Server 5 on
+/// link B has accepted the epoch, and waits.
+fn synchronizing_the_old_voter() -> Leader {
     let text = "server.1=a:1:2\nserver.5=e:1:2\nversion=400000006";
     let mut leader = Leader::new(changing(Some(text)), NOW, Epoch(4), Epoch(4), zxid(4, 7));
     for (link, server) in [(A, 2), (B, 5)] {
@@ -462,13 +462,32 @@ fn a_new_voter_is_synchronized_only_after_a_quorum_of_the_old_voters() {
     }
     leader.epochs_saved(NOW, EPOCH, Epoch(4));
     feed(&mut leader, B, ack_epoch(4, zxid(4, 7)));
-    let synchronization = [PacketType::DIFF, PacketType::NEWLEADER];
     let caused = feed(&mut leader, A, ack_epoch(4, zxid(4, 7)));
-    assert_eq!((kinds(&caused, A), kinds(&caused, B)), (synchronization.to_vec(), vec![]));
+    assert_eq!((kinds(&caused, A), kinds(&caused, B)), (vec![PacketType::DIFF, PacketType::NEWLEADER], vec![]));
+    leader
+}
+
+/// If only the new voter saved the epoch before a crash, it would be ahead of every possible leader.
+#[test]
+fn a_new_voter_is_synchronized_only_after_a_quorum_of_the_old_voters() {
+    let mut leader = synchronizing_the_old_voter();
     assert_eq!(feed(&mut leader, A, ack(START)), [], "the leader has not saved the epoch yet");
     leader.epochs_saved(NOW, EPOCH, EPOCH);
     leader.look_into_log(&history());
-    assert_eq!(kinds(&actions(&mut leader), B), synchronization);
+    assert_eq!(kinds(&actions(&mut leader), B), [PacketType::DIFF, PacketType::NEWLEADER]);
     feed(&mut leader, B, ack(START));
+    assert_eq!(leader.phase(), LeaderPhase::Established);
+}
+
+#[test]
+fn a_new_voter_gets_a_whole_init_limit_after_the_old_voters() {
+    let (mut leader, almost) = (synchronizing_the_old_voter(), Settings::default().ticks(9));
+    leader.epochs_saved(NOW, EPOCH, EPOCH);
+    leader.packet(NOW + almost, A, ack(START), &history());
+    leader.look_into_log(&history());
+    assert_eq!(kinds(&actions(&mut leader), B), [PacketType::DIFF, PacketType::NEWLEADER]);
+    leader.tick(NOW + almost * 2);
+    assert_eq!(actions(&mut leader), []);
+    leader.packet(NOW + almost * 2, B, ack(START), &history());
     assert_eq!(leader.phase(), LeaderPhase::Established);
 }

@@ -19,8 +19,8 @@ struct Race {
     window: usize,
     /// The bytes that are queued for the learner.
     queued: u64,
-    /// The limit from each [`LeaderAction::Throttled`].
-    limits: Vec<u64>,
+    /// The commit rate from each [`LeaderAction::Throttled`].
+    rates: Vec<u64>,
     is_throttled: bool,
     has_joined: bool,
 }
@@ -39,7 +39,7 @@ impl Race {
             now: NOW,
             window: 4,
             queued: 0,
-            limits: Vec::new(),
+            rates: Vec::new(),
             is_throttled: false,
             has_joined: false,
         }
@@ -96,9 +96,12 @@ impl Race {
                 LeaderAction::Send { link: B, packet } if packet.kind == PacketType::PROPOSAL => {
                     self.queued += RECORD_BYTES;
                 }
+                LeaderAction::Send { link: A, packet } if packet.kind == PacketType::PING => {
+                    self.leader.packet(self.now, A, packet, &self.history);
+                }
                 LeaderAction::Throttled { bytes_per_second, .. } => {
                     self.is_throttled = true;
-                    self.limits.push(bytes_per_second);
+                    self.rates.push(bytes_per_second);
                 }
                 LeaderAction::Unthrottled => self.is_throttled = false,
                 LeaderAction::StepDown { why } | LeaderAction::Close { why, .. } => panic!("{why}"),
@@ -126,7 +129,7 @@ fn a_voter_that_is_about_as_fast_as_the_clients_joins() {
         let mut race = Race::new(VOTER, 10_000);
         race.run(20_000, percent);
         assert!(race.has_joined, "at {percent} %");
-        assert!(race.limits.len() == 1 && race.limits[0].abs_diff(FULL_RATE / 2) < FULL_RATE / 50, "{:?}", race.limits);
+        assert!(race.rates.len() == 1 && race.rates[0].abs_diff(FULL_RATE / 2) < FULL_RATE / 50, "{:?}", race.rates);
         assert!(!race.is_throttled);
         assert_eq!(race.run(100, percent), 100, "full speed again");
     }
@@ -148,19 +151,19 @@ fn the_leader_keeps_full_speed_unless_slowing_down_helps_a_voter() {
         (VOTER, 300, 10_000, "the voter gains quickly"),
         (VOTER, 40, 10_000, "the voter is too slow even for half the rate"),
         (OBSERVER, 100, 10_000, "an observer is not needed for a quorum"),
-        (VOTER, 70, 600_000, "the clients write less than the lowest limit"),
+        (VOTER, 70, 600_000, "the clients write less than the lowest commit rate"),
     ] {
         let mut race = Race::new(server, piece_bytes);
         assert_eq!(race.run(5000, percent), 5000, "{why}");
-        assert!(race.limits.is_empty(), "{why}");
+        assert!(race.rates.is_empty(), "{why}");
     }
 }
 
 #[test]
-fn the_limit_is_at_least_two_pieces_per_second() {
+fn the_commit_rate_is_at_least_two_pieces_per_second() {
     let mut race = Race::new(VOTER, 400_000);
     race.run(2000, 80);
-    assert_eq!(race.limits, [800_000]);
+    assert_eq!(race.rates, [800_000]);
 }
 
 #[test]
@@ -171,8 +174,24 @@ fn a_voter_that_stops_reading_slows_the_leader_only_for_a_while() {
     assert_eq!(race.run(100, 0), 100);
 }
 
+/// The voter makes one round last so long that 16 such rounds would exceed ten minutes.
 #[test]
-fn the_limit_ends_when_the_voter_disconnects() {
+fn a_slowdown_lasts_at_most_ten_minutes() {
+    let mut race = Race::new(VOTER, 10_000);
+    race.run(60_000, 0);
+    race.queued = 0;
+    race.run(60_010, 100);
+    assert_eq!(race.rates.len(), 1, "the second round took a minute, and gained nothing");
+    // The clients stop writing, so the voter falls no further behind.
+    race.window = 0;
+    race.run(599_000, 0);
+    assert!(race.is_throttled);
+    race.run(1000, 0);
+    assert!(!race.is_throttled && !race.has_joined);
+}
+
+#[test]
+fn the_slowdown_ends_when_the_voter_disconnects() {
     let mut race = Race::throttled(10_000);
     race.leader.link_closed(B);
     assert!(actions(&mut race.leader).contains(&LeaderAction::Unthrottled));
@@ -188,7 +207,7 @@ fn proposals_do_not_pile_up_if_the_client_never_waits() {
         // At half the rate, 500 records commit in one second.
         assert!(race.leader.outstanding() <= 502);
     }
-    assert!(!race.limits.is_empty());
+    assert!(!race.rates.is_empty());
 }
 
 /// Each speed is too low to join. The learner may be slow, or it may pace its reads on purpose.
@@ -198,12 +217,12 @@ fn a_voter_that_never_joins_does_not_slow_the_leader_for_good() {
         let mut race = Race::throttled(10_000);
         let commits = race.run(30_000, percent);
         assert!(!race.has_joined && commits > 22_500, "{commits} commits at {percent} %");
-        assert!(race.limits.iter().all(|limit| *limit > FULL_RATE * 49 / 100), "{:?}", race.limits);
+        assert!(race.rates.iter().all(|rate| *rate > FULL_RATE * 49 / 100), "{:?}", race.rates);
     }
 }
 
 #[test]
-fn the_limit_ends_when_a_reconfiguration_removes_the_voter() {
+fn the_slowdown_ends_when_a_reconfiguration_removes_the_voter() {
     let mut race = Race::throttled(10_000);
     race.leader.options.membership = Arc::new(Membership::parse_text("server.1=a:1:2\nserver.2=b:1:2").unwrap());
     assert!(actions(&mut race.leader).contains(&LeaderAction::Unthrottled));
