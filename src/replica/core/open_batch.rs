@@ -31,7 +31,6 @@ pub(crate) struct OpenBatch {
 }
 
 /// The contents of the batch, apart from the segment that is still being filled (`OpenSegment`).
-#[derive(Default)]
 struct Contents {
     /// Log records in their on-disk format.
     log: BatchBuilder,
@@ -41,6 +40,13 @@ struct Contents {
     unconfirmed_syncs: u32,
     handed: Moments,
     made: Moments,
+}
+
+impl Contents {
+    fn new(log: BatchBuilder) -> Self {
+        let (handed, made) = (Moments::default(), Moments::default());
+        Self { log, last: None, records: 0, closed: Vec::new(), unconfirmed_syncs: 0, handed, made }
+    }
 }
 
 struct OpenSegment {
@@ -98,12 +104,31 @@ impl OpenSegment {
         let replies = vec![Vec::new(); shards];
         Self { changes: Vec::new(), frames: Vec::new(), replies, has_replies: false, has_transactions: false }
     }
+
+    /// An empty segment with room for as much as this one holds. See [`BatchBuilder::successor`].
+    fn successor(&self) -> Self {
+        Self {
+            changes: with_room_for(&self.changes),
+            frames: with_room_for(&self.frames),
+            replies: self.replies.iter().map(|replies| with_room_for(replies)).collect(),
+            has_replies: false,
+            has_transactions: false,
+        }
+    }
+}
+
+/// An empty vector with room for as many items as `items` has, up to about 32 KiB.
+fn with_room_for<T>(items: &[T]) -> Vec<T> {
+    match items.len().min((32 << 10) / size_of::<T>()) {
+        0 => Vec::new(),
+        len => Vec::with_capacity(len.next_power_of_two().max(4)),
+    }
 }
 
 impl OpenBatch {
     pub(super) fn new(shards: usize) -> Self {
         Self {
-            contents: Contents::default(),
+            contents: Contents::new(BatchBuilder::new()),
             segment: OpenSegment::new(shards),
             record: Vec::new(),
             segment_number: 1,
@@ -252,21 +277,23 @@ impl OpenBatch {
 
     fn take_segment(&mut self) -> OpenSegment {
         self.segment_number += 1;
-        std::mem::replace(&mut self.segment, OpenSegment::new(self.last_segment.len()))
+        let next = self.segment.successor();
+        std::mem::replace(&mut self.segment, next)
     }
 
     /// Finishes the current batch and starts an empty one. Returns the finished batch and its log records. `version`
     /// must include all writes of the finished batch.
     pub(super) fn seal(&mut self, version: Version) -> (Sealed, Option<Batch>) {
         self.end_segment(version);
+        let next = Contents::new(self.contents.log.successor());
         let Contents { log, last, records, closed, unconfirmed_syncs, handed, made } =
-            std::mem::take(&mut self.contents);
+            std::mem::replace(&mut self.contents, next);
         (Sealed { last, records, segments: closed, unconfirmed_syncs, handed, made }, log.finish())
     }
 
     /// Drops the contents.
     pub(super) fn clear(&mut self) {
         self.take_segment();
-        self.contents = Contents::default();
+        self.contents = Contents::new(BatchBuilder::new());
     }
 }

@@ -229,6 +229,10 @@ pub(crate) fn base_frame(log_id: u64, before: Position) -> (BlockBuf, Position) 
     (block, Position { offset: before.offset + layout.len as u64, ..before })
 }
 
+/// The largest buffer that [`BatchBuilder::successor`] allocates in advance. A small write that follows a large batch
+/// must not pay for clearing a large buffer.
+const SUCCESSOR_LEN_MAX: usize = 64 << 10;
+
 /// Collects records into a [`Batch`].
 #[derive(Debug)]
 pub struct BatchBuilder {
@@ -250,6 +254,13 @@ impl BatchBuilder {
     /// An empty batch.
     pub fn new() -> Self {
         Self::reuse(BlockBuf::zeroed(BLOCK_LEN))
+    }
+
+    /// An empty batch with room for as many bytes as this one holds. Under a steady load, consecutive batches have
+    /// similar sizes, so the new buffer seldom has to grow.
+    #[must_use]
+    pub fn successor(&self) -> Self {
+        Self::reuse(BlockBuf::zeroed(self.end.next_power_of_two().clamp(BLOCK_LEN, SUCCESSOR_LEN_MAX)))
     }
 
     /// An empty batch in a buffer that was used before (see [`super::super::core::LogCore::take_spare_buffer`]).

@@ -55,7 +55,8 @@ impl Backlog {
         // Do not replace `self.open` if it has no records. Each new batch builder allocates a buffer, and this function
         // runs in every turn of the event loop.
         if records > 0 {
-            self.held.extend(std::mem::take(&mut self.open).finish().map(|batch| (batch, records)));
+            let next = self.open.successor();
+            self.held.extend(std::mem::replace(&mut self.open, next).finish().map(|batch| (batch, records)));
         }
     }
 
