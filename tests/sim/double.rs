@@ -8,6 +8,9 @@
 //! Sometimes the double goes silent, and sometimes it closes the session. It usually sends the close right after the
 //! client has taken the session back on any server. The client then stays idle for a while.
 //!
+//! Some doubles also write, and restart their xids on each connection, as kazoo does. They often reconnect while a write
+//! is in flight. Each kind of write fails with its own error, so a response to the wrong request is noticed.
+//!
 //! The double may also request a very short timeout. The session can then expire before the server that previously held
 //! it has closed the old connection. [`crate::handles`] checks that no response is sent too late.
 
@@ -17,7 +20,7 @@ use zoo_server::ids::{SessionId, Zxid};
 use zoo_server::wire::connect::{ConnectRequest, ConnectResponse};
 use zoo_server::wire::error_code::ErrorCode;
 use zoo_server::wire::header::{ReplyHeader, RequestHeader, Xid};
-use zoo_server::wire::jute::Reader;
+use zoo_server::wire::jute::{Put, Reader};
 use zoo_server::wire::op::OpCode;
 use zoo_server::wire::request::PathWatchRequest;
 
@@ -31,6 +34,8 @@ use crate::world::{Due, World};
 pub const FIRST_XID: i32 = 1 << 30;
 /// The maximum number of requests in flight.
 const PIPELINED: usize = 3;
+/// The paths that a double tries to delete, each with the error that it must get.
+const DELETES: [(&str, ErrorCode); 2] = [("/nowhere", ErrorCode::NO_NODE), ("/zookeeper", ErrorCode::BAD_ARGUMENTS)];
 
 pub struct Double {
     link: Link,
@@ -39,7 +44,10 @@ pub struct Double {
     session: SessionId,
     timeout_ms: i32,
     next_xid: i32,
-    pending: VecDeque<(Xid, OpCode)>,
+    /// Whether the double writes, and restarts its xids on each connection.
+    writes: bool,
+    /// The requests in flight. A write has the error that it must get.
+    pending: VecDeque<(Xid, OpCode, Option<ErrorCode>)>,
     silent_until: u64,
     /// The double has its own random number generator, so that it does not change the random numbers in the rest of the
     /// simulation.
@@ -56,6 +64,7 @@ impl Double {
             session: SessionId::NONE,
             timeout_ms: 0,
             next_xid: FIRST_XID,
+            writes: Random::new(seed ^ 0x3217).one_in(2),
             pending: VecDeque::new(),
             silent_until: 0,
             random: Random::new(seed),
@@ -74,6 +83,7 @@ impl Double {
     fn choose(&mut self) -> OpCode {
         match self.random.below(200) {
             0 => OpCode::CLOSE_SESSION,
+            1..100 if self.writes => OpCode::DELETE,
             1..100 => OpCode::PING,
             _ => OpCode::EXISTS,
         }
@@ -82,11 +92,16 @@ impl Double {
     fn request(&mut self, op: OpCode) -> Vec<u8> {
         self.next_xid += 1;
         let xid = if op == OpCode::PING { Xid::PING } else { Xid(self.next_xid) };
-        self.pending.push_back((xid, op));
+        let delete = (op == OpCode::DELETE).then(|| DELETES[self.random.index(DELETES.len())]);
+        self.pending.push_back((xid, op, delete.map(|(_, err)| err)));
         let mut frame = Vec::new();
         RequestHeader { xid, op }.encode(&mut frame);
         if op == OpCode::EXISTS {
             PathWatchRequest { path: "/r".into(), watch: false }.encode(&mut frame);
+        }
+        if let Some((path, _)) = delete {
+            frame.put_ustring(path);
+            frame.put_i32(-1);
         }
         frame
     }
@@ -101,9 +116,14 @@ impl Double {
             return Ok(response.timeout_ms > 0);
         }
         let header = ReplyHeader::decode(&mut reader).map_err(|error| error.to_string())?;
-        let Some((xid, op)) = self.pending.pop_front().filter(|(xid, _)| *xid == header.xid) else {
+        let Some((xid, op, expected)) = self.pending.pop_front().filter(|(xid, ..)| *xid == header.xid) else {
             return Err(format!("an answer to {} came out of turn", header.xid.0));
         };
+        // A write may also fail for other reasons, such as an expired session or a full disk.
+        let is_outcome = |err| err == ErrorCode::OK || DELETES.iter().any(|(_, known)| *known == err);
+        if expected.is_some_and(|expected| expected != header.err) && is_outcome(header.err) {
+            return Err(format!("request {} got {:?}, which answers another request", xid.0, header.err));
+        }
         if op == OpCode::CLOSE_SESSION && header.err == ErrorCode::OK && is_live(self.session) {
             return Err(format!("session {} is said to be closed by {} and lives", self.session, xid.0));
         }
@@ -119,7 +139,14 @@ impl World {
         let (link, is_silent) = (own.link, now < own.silent_until);
         match link {
             _ if own.is_retired => self.double_hangs_up(double),
-            Link::None if own.random.one_in(10) => self.double_connects(double),
+            Link::None if own.random.one_in(10) => {
+                own.client = own.random.index(self.clients.len());
+                self.double_connects(double);
+            }
+            Link::Open(_) if own.pending.iter().any(|(.., write)| write.is_some()) && own.random.one_in(4) => {
+                self.double_hangs_up(double);
+                self.double_connects(double);
+            }
             Link::Connecting(_, since) if now > since + 1_000_000 => self.double_hangs_up(double),
             Link::Open(_) if !is_silent && own.random.one_in(400) => self.double_hangs_up(double),
             Link::Open(_) if !is_silent && own.random.one_in(200) => {
@@ -168,7 +195,9 @@ impl World {
 
     fn double_connects(&mut self, double: usize) {
         let own = &mut self.doubles[double];
-        own.client = own.random.index(self.clients.len());
+        if own.writes {
+            own.next_xid = FIRST_XID;
+        }
         let is_brief = own.random.one_in(4);
         let client = &self.clients[own.client];
         let (server, shard) = (own.random.index(self.servers.len()), own.random.index(self.plan.shards));

@@ -473,13 +473,14 @@ impl Ledger {
         if err == ErrorCode::OK && self.refused.contains(&request) {
             return Err(format!("{zxid} does what its client was told is not done"));
         }
-        let is_request = !matches!(record.txn, Txn::CreateSession { .. } | Txn::CloseSession { .. }) && request.1 > 0;
+        // Skip the requests of a double (a second handle of the session). Its xids start at `FIRST_XID`, and may repeat.
+        let is_request = !matches!(record.txn, Txn::CreateSession { .. } | Txn::CloseSession { .. })
+            && (1..FIRST_XID).contains(&request.1);
         if is_request {
             if let Some(before) = self.by_request.get(&request) {
                 return Err(format!("{zxid} and {before} are the same request {} of {}", request.1, request.0));
             }
-            // A session's successful requests must commit in xid order. This check skips the requests of a double (a
-            // second handle of the session), whose xids start at `FIRST_XID`.
+            // A session's successful requests must commit in xid order.
             let newest = self.by_request.range((request.0, 0)..(request.0, FIRST_XID)).next_back();
             if let Some(((_, cxid), before)) = newest.filter(|((_, cxid), _)| *cxid > request.1)
                 && err == ErrorCode::OK

@@ -4,7 +4,7 @@ use std::collections::{HashMap, VecDeque};
 
 use foldhash::fast::FixedState;
 
-use super::waiting::{Waiting, WaitingLines};
+use super::waiting::{SyncDone, Waiting, WaitingLines};
 use crate::ids::SessionId;
 use crate::pipeline::{CONFIG_PATH, Followed, LearnerReopened, Route, begins_end};
 use crate::replica::batch::ReplyKind;
@@ -40,6 +40,13 @@ struct Returning {
 /// Asks the leader to create a global session, that is, one that all members know.
 fn request_session(zab: &mut Learner, session: SessionId, timeout_ms: i32) {
     zab.request(session, 0, OpCode::CREATE_SESSION, &timeout_ms.to_be_bytes(), Vec::new());
+}
+
+/// Sends the leader a `sync` that no client requested.
+fn request_sync(zab: &mut Learner, session: SessionId) {
+    let mut path = Vec::new();
+    path.put_ustring(CONFIG_PATH);
+    zab.request(session, 0, OpCode::SYNC, &path, Vec::new());
 }
 
 /// The methods that forward writes and `sync` requests to the leader.
@@ -79,6 +86,9 @@ impl Forwarding {
                     };
                     self.waiting.push_sync(write.session, waiting, path.map(|path| path.into_owned()));
                 } else {
+                    if self.waiting.push_fence_if_needed(write.session) {
+                        request_sync(zab, write.session);
+                    }
                     self.waiting.push(write.session, waiting);
                 }
                 // Forward a write at once, even if an earlier `sync` from the same client is still unanswered. Any
@@ -91,18 +101,16 @@ impl Forwarding {
 
     /// Sends the leader a `sync` that no client requested. The request carries `session` as its session id.
     pub(super) fn send_own_sync(&mut self, zab: &mut Learner, session: SessionId) {
-        let mut path = Vec::new();
-        path.put_ustring(CONFIG_PATH);
-        zab.request(session, 0, OpCode::SYNC, &path, Vec::new());
+        request_sync(zab, session);
         self.waiting.push_own_sync();
     }
 
     /// Answers the oldest pending `sync`. Call this only after applying all proposals that precede the `sync`. Returns
-    /// true if this server sent the `sync` for itself (`send_own_sync`), and false if a client requested it.
+    /// true if the `sync` came from `send_own_sync`.
     pub(super) fn answer_sync(&mut self, core: &mut Core) -> bool {
         match self.waiting.sync_done(core.pipeline().zxid()) {
-            Some(SessionId::NONE) => return true,
-            Some(session) => self.answer_ready(core, session),
+            Some(SyncDone::Own) => return true,
+            Some(SyncDone::Of(session)) => self.answer_ready(core, session),
             None => {}
         }
         false
@@ -119,7 +127,7 @@ impl Forwarding {
         // reuses the `createSession` opcode. So if the session has a pending `closeSession` request, a `createSession`
         // record belongs to that request.
         let asks_for_end = || self.waiting.end_of(header.session).filter(|_| header.op == OpCode::CREATE_SESSION);
-        if let Some(waiting) = self.waiting.front(header.session, header.cxid).or_else(asks_for_end) {
+        if let Some(waiting) = self.waiting.front(&header).or_else(asks_for_end) {
             waiting.begin_write(core);
         }
     }
@@ -135,7 +143,7 @@ impl Forwarding {
             clients::close_ended(core, followed.closed, asker);
             return false;
         }
-        let waiting = self.waiting.take_front(session, followed.header.cxid);
+        let waiting = self.waiting.take_front(&followed.header);
         let answered = waiting.as_ref().map(Waiting::connection);
         if let Some(waiting) = waiting {
             waiting.reply(core, followed);
@@ -143,6 +151,11 @@ impl Forwarding {
         }
         clients::close_ended(core, followed.closed, answered);
         if matches!(followed.txn, Txn::CloseSession { .. }) {
+            // A client that asked to close the session was kept connected for its response. If this transaction had
+            // another cause, that response will never come.
+            if let Some(asker) = self.waiting.end_of(session) {
+                core.reply(asker.connection(), ReplyKind::Close);
+            }
             self.waiting.forget(session);
         }
         answered.is_some()
@@ -223,7 +236,7 @@ impl Forwarding {
         }
         if is_valid || self.revalidating.contains_key(&session) {
             // Drop the old connection's pending requests. They may never be answered, and would then block the new
-            // connection.
+            // connection. Their transactions may still arrive, which is why the new connection needs a fence.
             self.waiting.forget_requests(session);
         } else {
             // Forget the invalid session now, because no closeSession will ever remove it. Otherwise clients could leak

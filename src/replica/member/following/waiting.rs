@@ -5,6 +5,11 @@
 //!
 //! The leader answers a write with a committed transaction, which carries the request's session and cxid. It answers
 //! `sync` requests with SYNC packets, in the order of those requests.
+//!
+//! Session and cxid do not identify a request for good, because some clients restart their xids on each connection. A
+//! transaction from an earlier connection could then look like the answer to a new request. A *fence* prevents this: it
+//! is a `sync` that the learner sends before the first write of a resumed session. The leader answers the fence after
+//! all earlier transactions and before that write. Until then, no transaction answers a request of the session.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -21,6 +26,7 @@ use crate::wire::header::{ReplyHeader, Xid};
 use crate::wire::jute::Put;
 use crate::wire::op::OpCode;
 use crate::wire::response::put_reply;
+use crate::wire::txn::TxnHeader;
 
 /// A client request that is not answered yet.
 #[derive(Debug)]
@@ -82,6 +88,17 @@ impl Waiting {
         self.connection
     }
 
+    /// Whether the transaction with this header answers this request.
+    fn is_answered_by(&self, header: &TxnHeader) -> bool {
+        // The servers also create and close sessions on their own. Those transactions have cxid 0, which a client may
+        // use too.
+        let is_about_session = |op| matches!(op, OpCode::CREATE_SESSION | OpCode::CLOSE_SESSION);
+        let is_same_kind = header.op == self.op
+            || header.op == OpCode::ERROR
+            || !is_about_session(header.op) && !is_about_session(self.op);
+        self.answer.is_none() && self.op != OpCode::SYNC && self.xid.0 == header.cxid && is_same_kind
+    }
+
     /// Keeps the client's earlier reads from seeing this write. Reads see the tree only at the end of a batch segment,
     /// so two writes with a read between them must go into different segments.
     pub(super) fn begin_write(&self, core: &mut Core) {
@@ -124,18 +141,31 @@ impl Waiting {
     }
 }
 
-/// A client's `sync` request that is not answered yet.
+/// A `sync` request that the leader has not answered yet.
 #[derive(Debug)]
-struct Sync {
-    session: SessionId,
-    connection: ConnectionId,
-    xid: Xid,
-    /// The path in the request, which the response repeats.
-    path: Option<String>,
+enum Sync {
+    /// A client's request. The response repeats `path`.
+    Client { session: SessionId, connection: ConnectionId, xid: Xid, path: Option<String> },
+    /// A fence before the first write on this connection. See the module documentation.
+    Fence { session: SessionId, connection: ConnectionId },
+    /// A request of this server that belongs to no client.
+    Own,
 }
 
-/// A placeholder connection id for requests that come from this server itself and not from a client.
-const NOBODY: ConnectionId = ConnectionId { shard: 0, slot: 0, generation: 0 };
+/// What the leader's answer to a `sync` has completed.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum SyncDone {
+    /// An entry in this session's queue. Responses may now be ready at the front of that queue.
+    Of(SessionId),
+    /// A request from [`WaitingLines::push_own_sync`].
+    Own,
+}
+
+/// The newest connection of a session that was resumed on this server.
+struct Resumed {
+    connection: ConnectionId,
+    has_fence: bool,
+}
 
 /// The unanswered client requests, in one queue per session.
 #[derive(Default)]
@@ -143,7 +173,7 @@ pub(super) struct WaitingLines {
     lines: HashMap<SessionId, VecDeque<Waiting>, FixedState>,
     /// For each session that was resumed on this server, its newest connection. An entry is kept until the session
     /// ends.
-    newest: HashMap<SessionId, ConnectionId, FixedState>,
+    newest: HashMap<SessionId, Resumed, FixedState>,
     /// The `sync` requests that the leader has not answered yet, in the order in which they were sent.
     syncs: VecDeque<Sync>,
 }
@@ -155,54 +185,72 @@ impl WaitingLines {
 
     /// Queues a client's `sync`. The response echoes `path`.
     pub(super) fn push_sync(&mut self, session: SessionId, waiting: Waiting, path: Option<String>) {
-        self.syncs.push_back(Sync { session, connection: waiting.connection, xid: waiting.xid, path });
+        self.syncs.push_back(Sync::Client { session, connection: waiting.connection, xid: waiting.xid, path });
         self.push(session, waiting);
     }
 
     /// Queues a `sync` that this server sent without a client request. It goes into the same queue as the clients'
     /// `sync` requests, because the leader's answers are matched to requests by their order.
     pub(super) fn push_own_sync(&mut self) {
-        self.syncs.push_back(Sync { session: SessionId::NONE, connection: NOBODY, xid: Xid(0), path: None });
+        self.syncs.push_back(Sync::Own);
+    }
+
+    /// Queues a fence if the session was resumed and has none yet. Call this before queuing a write. If it returns true,
+    /// the caller must send the leader a `sync` before that write.
+    #[must_use]
+    pub(super) fn push_fence_if_needed(&mut self, session: SessionId) -> bool {
+        let Some(resumed) = self.newest.get_mut(&session).filter(|resumed| !resumed.has_fence) else { return false };
+        resumed.has_fence = true;
+        let connection = resumed.connection;
+        self.syncs.push_back(Sync::Fence { session, connection });
+        self.push(session, Waiting::new(connection, Xid(0), OpCode::SYNC));
+        true
     }
 
     /// Records a session's new connection. Requests on older connections are rejected from now on.
     pub(super) fn moved(&mut self, session: SessionId, connection: ConnectionId) {
-        self.newest.insert(session, connection);
+        self.newest.insert(session, Resumed { connection, has_fence: false });
     }
 
     /// Whether the session was resumed on a connection other than `connection`.
     pub(super) fn has_moved(&self, session: SessionId, connection: ConnectionId) -> bool {
-        self.newest.get(&session).is_some_and(|newest| *newest != connection)
+        self.newest.get(&session).is_some_and(|newest| newest.connection != connection)
     }
 
-    /// Completes the oldest `sync`. All transactions up to `zxid` must already be applied. Returns the session that
-    /// sent the `sync`. If the `sync` came from this server itself and not from a client, returns [`SessionId::NONE`].
-    pub(super) fn sync_done(&mut self, zxid: Zxid) -> Option<SessionId> {
-        let Sync { session, connection, xid, path } = self.syncs.pop_front()?;
-        if session == SessionId::NONE {
-            return Some(session);
+    /// Completes the oldest `sync`. All transactions up to `zxid` must already be applied. Returns `None` if the request
+    /// was dropped meanwhile.
+    pub(super) fn sync_done(&mut self, zxid: Zxid) -> Option<SyncDone> {
+        // The leader answers in order, so the answer belongs to the connection's first unanswered `sync`.
+        let is_open_sync = |waiting: &Waiting, connection| {
+            waiting.op == OpCode::SYNC && waiting.connection == connection && waiting.answer.is_none()
+        };
+        match self.syncs.pop_front()? {
+            Sync::Own => Some(SyncDone::Own),
+            Sync::Fence { session, connection } => {
+                let line = self.lines.get_mut(&session)?;
+                // The write behind the fence is still in the queue, so the queue does not become empty.
+                line.remove(line.iter().position(|waiting| is_open_sync(waiting, connection))?);
+                Some(SyncDone::Of(session))
+            }
+            Sync::Client { session, connection, xid, path } => {
+                let waiting = self.lines.get_mut(&session)?.iter_mut().find(|it| is_open_sync(it, connection))?;
+                let mut frame = Vec::new();
+                put_reply(&mut frame, xid, zxid, |out| out.put_buffer(path.as_deref().map(str::as_bytes)));
+                waiting.answer = Some(Answer { frame, close: false });
+                Some(SyncDone::Of(session))
+            }
         }
-        let waiting = self.lines.get_mut(&session)?.iter_mut().find(|waiting| {
-            waiting.op == OpCode::SYNC
-                && (waiting.xid, waiting.connection) == (xid, connection)
-                && waiting.answer.is_none()
-        })?;
-        let mut frame = Vec::new();
-        put_reply(&mut frame, xid, zxid, |out| out.put_buffer(path.as_deref().map(str::as_bytes)));
-        waiting.answer = Some(Answer { frame, close: false });
-        Some(session)
     }
 
-    /// Returns the session's oldest waiting request, if it is the one that produced the transaction with this `cxid`.
-    pub(super) fn front(&self, session: SessionId, cxid: i32) -> Option<&Waiting> {
-        let front = self.lines.get(&session)?.front()?;
-        (front.answer.is_none() && front.op != OpCode::SYNC && front.xid.0 == cxid).then_some(front)
+    /// Returns the request that the transaction with this header answers. Only a session's oldest request qualifies.
+    pub(super) fn front(&self, header: &TxnHeader) -> Option<&Waiting> {
+        self.lines.get(&header.session)?.front().filter(|front| front.is_answered_by(header))
     }
 
     /// Removes and returns the request that [`Self::front`] finds.
-    pub(super) fn take_front(&mut self, session: SessionId, cxid: i32) -> Option<Waiting> {
-        self.front(session, cxid)?;
-        self.pop(session)
+    pub(super) fn take_front(&mut self, header: &TxnHeader) -> Option<Waiting> {
+        self.front(header)?;
+        self.pop(header.session)
     }
 
     /// The session's `closeSession` request that has not been answered yet, if any.
@@ -256,6 +304,25 @@ mod tests {
         Waiting::new(CONNECTION, Xid(xid), op)
     }
 
+    fn header(cxid: i32, op: OpCode) -> TxnHeader {
+        TxnHeader { session: SESSION, cxid, zxid: Zxid(9), time: crate::time::WallTime(0), op }
+    }
+
+    /// Upgrades of local sessions, expiries and the steps of a long close all have cxid 0.
+    #[test]
+    fn a_transaction_that_no_client_requested_does_not_answer_xid_0() {
+        for (request, unrequested) in [
+            (OpCode::CREATE, OpCode::CREATE_SESSION),
+            (OpCode::DELETE, OpCode::CLOSE_SESSION),
+            (OpCode::CLOSE_SESSION, OpCode::MULTI),
+        ] {
+            let mut lines = WaitingLines::default();
+            lines.push(SESSION, waiting(0, request));
+            assert!(lines.front(&header(0, unrequested)).is_none(), "{request}");
+            assert!(lines.front(&header(0, request)).is_some() && lines.front(&header(0, OpCode::ERROR)).is_some());
+        }
+    }
+
     /// ZOOKEEPER-1863, ZOOKEEPER-4537: every request is answered, in request order, whichever response is ready first.
     #[test]
     fn zookeeper_1863_4537_answers_go_out_in_the_order_of_the_requests() {
@@ -265,15 +332,18 @@ mod tests {
         lines.push(SESSION, waiting(3, OpCode::SET_DATA));
         lines.push(SESSION, waiting(4, OpCode::SET_DATA).answered(b"four".to_vec(), false));
         // The leader answers the sync before the earlier write.
-        assert_eq!(lines.sync_done(Zxid(9)), Some(SESSION));
+        assert_eq!(lines.sync_done(Zxid(9)), Some(SyncDone::Of(SESSION)));
         assert!(lines.pop_answered(SESSION).is_none());
-        assert!(lines.front(SESSION, 3).is_none(), "a transaction of a later request answers nothing now");
-        assert_eq!(lines.front(SESSION, 1).map(|waiting| waiting.xid), Some(Xid(1)));
+        assert!(
+            lines.front(&header(3, OpCode::SET_DATA)).is_none(),
+            "a transaction of a later request answers nothing now"
+        );
+        assert_eq!(lines.front(&header(1, OpCode::SET_DATA)).map(|waiting| waiting.xid), Some(Xid(1)));
         lines.pop(SESSION);
         let (answered, _) = lines.pop_answered(SESSION).expect("the sync is next");
         assert_eq!(answered.xid, Xid(2));
         assert!(lines.pop_answered(SESSION).is_none(), "3 is not answered");
-        assert_eq!(lines.front(SESSION, 3).map(|waiting| waiting.xid), Some(Xid(3)));
+        assert_eq!(lines.front(&header(3, OpCode::SET_DATA)).map(|waiting| waiting.xid), Some(Xid(3)));
         lines.pop(SESSION);
         assert_eq!(lines.pop_answered(SESSION).map(|(_, answer)| answer.frame), Some(b"four".to_vec()));
         assert!(lines.pop_answered(SESSION).is_none());

@@ -3,6 +3,7 @@
 
 use super::*;
 use crate::session::password;
+use crate::wire::error_code::ErrorCode;
 
 const SECOND: ConnectionId = ConnectionId { slot: 1, ..CONNECTION };
 
@@ -17,7 +18,7 @@ impl World {
     }
 
     /// Resumes a session on this server, over the connection [`SECOND`].
-    fn come(&mut self, id: i64, session: SessionId) {
+    pub(super) fn come(&mut self, id: i64, session: SessionId) {
         let connect = Connect { session, password: Some(password(session)), ..Connect::new_session(SECOND, 30_000) };
         self.told.clear();
         let items = vec![ShardItem::Connect(connect)];
@@ -72,6 +73,34 @@ fn moving_a_session_to_another_member_closes_its_old_connection() {
             assert!(world.is_closed(second, SECOND), "{role}: from {second} back to {first}");
             world.run(1_500);
             assert!(!world.is_closed(first, SECOND), "{role}: from {second} back to {first}");
+        }
+    }
+}
+
+/// kazoo restarts its xids on each connection. The transaction of an old request then has the xid of a new request.
+#[test]
+fn a_transaction_from_an_earlier_connection_does_not_answer_a_new_request() {
+    for role in ["participant", "observer"] {
+        for (first, second) in PAIRS.into_iter().chain([(1, 1), (2, 2), (3, 3)]) {
+            let mut world = World::of_three(role);
+            let session = world.open_session(first);
+            world.create(first, session, 1, "/taken");
+            // The learners' logs have no space, so the old request commits only after the client has sent the new one.
+            (1..=2).for_each(|id| world.room(id, 0, false));
+            let (body, item) = creation(session, 2, "/old", b"");
+            assert_eq!(world.ask(first, item, body), []);
+            let connect =
+                Connect { session, password: Some(password(session)), ..Connect::new_session(SECOND, 30_000) };
+            world.ask(second, ShardItem::Connect(connect), Vec::new());
+            let (body, _) = creation(session, 2, "/taken", b"");
+            let write = Write::alone(SECOND, session, 2, OpCode::CREATE, &body);
+            assert_eq!(world.ask(second, ShardItem::Write(write), body), []);
+            (1..=2).for_each(|id| world.room(id, u64::MAX, false));
+            world.run(200);
+            let answers = world.answers(second);
+            let Some((ReplyKind::Answer(frame), frames)) = answers.last() else { panic!("{answers:?}") };
+            let err = &frames[frame.clone()][16..20];
+            assert_eq!(err, ErrorCode::NODE_EXISTS.0.to_be_bytes(), "{role}: from {first} to {second}");
         }
     }
 }
