@@ -344,6 +344,11 @@ impl Connection {
             && self.load.allows_reading_ahead()
     }
 
+    /// Whether the client's pings would go unnoticed, because the connection is not open or has too much unsent output.
+    pub(super) fn misses_pings(&self) -> bool {
+        self.stage != Stage::Open || self.back_pressure().pauses_requests() && !self.reads_ahead()
+    }
+
     /// Stores the number of request bytes that have been read from the client but not handled yet.
     pub(super) fn set_read_ahead(&mut self, len: usize) {
         if self.read_ahead != len {

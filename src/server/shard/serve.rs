@@ -361,15 +361,18 @@ impl Shard {
         spawn_local(async move { shard.write_on(slot, stream).await });
     }
 
-    /// Sends all of `bytes`, and counts each successful write as a heartbeat from the client. Otherwise a live client
-    /// could seem silent: during a long write, the server may stop reading from the socket and so not see the client's
-    /// pings.
+    /// Sends all of `bytes`. While the shard cannot see the client's pings, each successful write counts as a heartbeat
+    /// instead. Otherwise a live client that reads slowly could seem silent.
+    ///
+    /// At other times, a write proves nothing. The kernel accepts megabytes for a frozen client, and that client must not
+    /// keep its session and its locks meanwhile.
     async fn write_heard(&self, slot: u32, stream: &Rc<Stream>, mut bytes: &[u8]) -> std::io::Result<()> {
         while !bytes.is_empty() {
             let written = stream.write(bytes).await?;
             bytes = &bytes[written..];
             let connections = &mut self.state.borrow_mut().connections;
-            if let Some(connection) = connections.get_mut(slot).filter(|own| Rc::ptr_eq(&own.stream, stream)) {
+            let connection = connections.get_mut(slot).filter(|own| Rc::ptr_eq(&own.stream, stream));
+            if let Some(connection) = connection.filter(|own| own.misses_pings()) {
                 connection.heard = clock::now();
             }
         }
