@@ -70,8 +70,9 @@ impl MemberLines {
                 key: "server.N".to_owned(),
                 place: Some(Location::File(file.clone())),
                 text: format!(
-                    "a reconfiguration saved the members in this file, which is used because it is newer than zoo.cfg; to use the \
-                     members in zoo.cfg instead, add the line version={newer:x} after its server.N lines"
+                    "the server uses the members in this file, because its configuration version is newer than \
+                     zoo.cfg's; if zoo.cfg lists the ensemble's current members, you can use that list instead: add \
+                     the line version={newer:x} after its server.N lines"
                 ),
             });
             read.committed = of_dynamic_file(&file, Some(newer))?;

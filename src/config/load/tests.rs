@@ -503,7 +503,7 @@ fn newest_membership_is_used_from_any_file() {
     let (notices, port, quorum) = load("", &saved);
     assert_eq!((quorum.ensemble.version, quorum.ensemble.members.len(), port), (0x1a, 2, 2999));
     assert!(
-        notices.contains("zoo.cfg.dynamic.1a: server.N: a reconfiguration saved the members in this file"),
+        notices.contains("zoo.cfg.dynamic.1a: server.N: the server uses the members in this file"),
         "{notices}"
     );
     // With `version=1a`, zoo.cfg is as new as the newest saved file, so the members in zoo.cfg are used.

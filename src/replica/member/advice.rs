@@ -29,14 +29,16 @@ pub(super) fn discard_command(folders: &[PathBuf]) -> String {
 /// Builds a shell command that recovers this member's old data after the leader's snapshot has replaced that data. The
 /// command copies the old files, kept as `*.replaced`, to a new folder. Returns the `dataDir` value for using the
 /// copies, and the command.
+///
+/// The command uses no double quotes. The log would escape them, and the operator could then not paste the command.
 fn restore_command(folders: &[PathBuf]) -> Option<(PathBuf, String)> {
     let first = folders.first()?;
     let data_dir = first.parent()?.join("restored");
     let target = quoted(&data_dir.join(first.file_name()?));
-    let files: Vec<_> = folders.iter().map(|folder| format!("{}/*{KEPT_SUFFIX}", quoted(folder))).collect();
-    let files = files.join(" ");
-    let copy = format!("n=${{f##*/}}; cp \"$f\" {target}/\"${{n%{KEPT_SUFFIX}}}\"");
-    let command = format!("mkdir -p {target} && for f in {files}; do {copy}; done");
+    let folders = folders.iter().map(|folder| quoted(&folder.join(""))).collect::<Vec<_>>().join(" ");
+    let copy = format!("find {folders} -maxdepth 1 -name '*{KEPT_SUFFIX}' -exec cp {{}} {target} ';'");
+    let rename = format!("for f in *{KEPT_SUFFIX}; do mv $f ${{f%{KEPT_SUFFIX}}}; done");
+    let command = format!("mkdir -p {target} && {copy} && (cd {target} && {rename})");
     Some((data_dir, command))
 }
 
@@ -74,16 +76,25 @@ mod tests {
     }
 
     #[test]
+    fn the_log_shows_a_command_without_escapes() {
+        let folders = paths(&["/my data/zoo-1", "/log/zoo-1"]);
+        for command in [discard_command(&folders), restore_command(&folders).unwrap().1] {
+            assert_eq!(format!("{command:?}"), format!("\"{command}\""));
+        }
+    }
+
+    #[test]
     fn a_shell_restores_what_was_replaced_under_its_old_names() {
         let dir = tempfile::tempdir().unwrap();
-        let folders = ["it's data/zoo-1", "log/zoo-1"].map(|name| dir.path().join(name));
+        let folders = ["it's data/zoo-1", "log/zoo-1", "empty/zoo-1"].map(|name| dir.path().join(name));
         folders.iter().for_each(|folder| fs::create_dir_all(folder).unwrap());
         fs::write(folders[0].join("snapshot.0000000000000005.replaced"), "old").unwrap();
         fs::write(folders[0].join("snapshot.0000000100000005"), "new").unwrap();
         fs::write(folders[1].join("log.0000000000000001.replaced"), "old").unwrap();
         let (data_dir, command) = restore_command(&folders).unwrap();
         assert_eq!(data_dir, dir.path().join("it's data/restored"));
-        assert!(Command::new("sh").args(["-c", &command]).status().unwrap().success(), "{command}");
+        let output = Command::new("sh").args(["-c", &command]).output().unwrap();
+        assert!(output.status.success() && output.stderr.is_empty(), "{command}: {output:?}");
         let mut files: Vec<_> = fs::read_dir(data_dir.join("zoo-1"))
             .unwrap()
             .map(|entry| entry.unwrap())

@@ -107,8 +107,9 @@ impl Looking {
             target: "ensemble",
             ?missing,
             "this member may have lost acknowledged writes and will not vote until it hears from the missing voters. \
-             Start those servers. If they are permanently lost, or if this member is new, create the file `initialize` \
-             in this member's dataDir and restart this member"
+             Start those servers. If they are permanently lost, or if this member has never been in the ensemble, \
+             create the file `initialize` in this member's dataDir and restart this member. Writes that only the \
+             missing servers have are then lost"
         );
     }
 

@@ -100,8 +100,8 @@ pub(super) fn refuse(zab: &Learner, cx: &mut Context<'_>, loss: &Loss) -> StepDo
     tracing::error!(
         target: "ensemble",
         "this member refuses to follow the leader, which lacks some of this member's znodes. To keep this member's \
-         data and discard the leader's: stop all members, move the other members' data folders away, start this \
-         member, then start the others"
+         data and discard the leader's: stop all members, rename the folder `zoo-1` in the dataDir and dataLogDir of \
+         each other member, start this member, then start the others"
     );
     tracing::error!(
         target: "ensemble",
