@@ -66,6 +66,8 @@ names! {
         DiffSyncs = "diff_count",
         /// Learners that the leader synchronized by sending a snapshot.
         SnapSyncs = "snap_count",
+        /// How many times the leader slowed down writes, so that a joining voter could catch up.
+        WriteSlowdowns = "write_slowdown_count",
         /// Sessions that learners revalidated with the leader for reconnecting clients.
         Revalidations = "revalidate_count",
         /// Transactions that the leader proposed.

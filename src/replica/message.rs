@@ -339,7 +339,7 @@ pub struct EnsembleReport {
     pub syncs: SyncCounts,
 }
 
-/// Counts how often this server, as leader, has synchronized a learner or revalidated a session for a learner.
+/// Counts what this server, as leader, has done for its learners.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SyncCounts {
     /// The number of learner synchronizations that used DIFF or TRUNC.
@@ -348,6 +348,8 @@ pub struct SyncCounts {
     pub snapshots: u64,
     /// Requests from learners to check whether a session is still valid.
     pub revalidations: u64,
+    /// How many times the leader slowed down writes, so that a joining voter could catch up.
+    pub slowdowns: u64,
 }
 
 /// A learner as its leader sees it.

@@ -23,13 +23,14 @@ import sys
 import time
 import unittest
 from contextlib import ExitStack, contextmanager
+from pathlib import Path
 
 from tests.faults import common
 from tests.faults.disk_full import fill, give_room
 from tests.lib import compare, history_test, reconfig
 from tests.lib.client import Gone
 from tests.lib.ensemble import CONFIG
-from tests.lib.frames import CLOSED, SILENT, Op, frame, path_watch, request
+from tests.lib.frames import CLOSED, SILENT, Op, frame, path_watch, request, set_data_body
 from tests.lib.scenario import Skip, Wrong, arguments, run, scenario
 from tests.lib.servers import free_port, zoo_binary
 
@@ -324,6 +325,62 @@ def wiped(ensemble, load):
             raise Wrong(f"{victim} did not notice that it had lost its data")
 
 
+@case(load={"leave": 0.0})
+def restored_log(ensemble, load):
+    """A member with an older copy of its log but a newer epoch must not win against a longer log (seed 166211)"""
+    if any(member.kind != "zoo" for member in ensemble.members.values()):
+        raise Skip("only our server detects an older copy of its log")
+    # The second epoch must acknowledge no writes, because both of its members lose their logs.
+    load.hold()
+    holder = ensemble.leader()
+    restored, emptied = others(ensemble, holder)
+    ensemble.kill(restored)
+    backup = {file: file.read_bytes() for file in log_files(ensemble[restored])}
+    ensemble.start([restored])
+    # A member detects an older copy only if the copy ends before its newest snapshot.
+    client = compare.connect(ensemble[holder])
+    write_until_snapshot(ensemble, client, restored)
+    # The write comes after the snapshot. With only two members running, both must log it.
+    ensemble.kill(emptied)
+    if error := client.create("/acknowledged")[0]:
+        raise Wrong(f"creating /acknowledged: error {error}")
+    client.end()
+    # The other two members start the second epoch. The holder stays in the first.
+    ensemble.kill(holder)
+    ensemble.start([emptied])
+    ensemble.kill(restored, emptied)
+    # Only the holder keeps the write.
+    ensemble.wipe(emptied)
+    ensemble.note(f"restore the log of server {restored}")
+    for file in log_files(ensemble[restored]):
+        file.unlink()
+    for file, content in backup.items():
+        file.write_bytes(content)
+    leader = ensemble.start()
+    client = compare.connect(ensemble[leader])
+    if not client.exists("/acknowledged"):
+        raise Wrong(f"an acknowledged write is lost: {leader} leads, but only {holder} had the write")
+    client.end()
+    load.go_on()
+
+
+def log_files(member):
+    return list(Path(member.data_folder).glob("*/log.*"))
+
+
+def write_until_snapshot(ensemble, client, identity):
+    """Writes until this member has saved a new snapshot. The next one is then thousands of writes away."""
+    # The member may already have a snapshot, which the leader sent when the member joined.
+    start = ensemble.zxid(identity)
+
+    def is_saved():
+        client.ask_all(Op.SET_DATA, [set_data_body("/", b"", -1)] * 250)
+        snapshots = Path(ensemble[identity].data_folder).glob("*/snapshot." + "[0-9a-f]" * 16)
+        return any(int(file.suffix[1:], 16) > start for file in snapshots)
+
+    ensemble.wait(f"server {identity} saves a snapshot", is_saved)
+
+
 class SmallDisk:
     """A server's data on a file system of 160 MB."""
 
@@ -439,7 +496,10 @@ def wiped_under_full_load(ensemble, load):
     if (sent := snapshots_sent(ensemble, leader) - snapshots) != 1:
         raise Wrong(f"the leader has sent {sent} snapshots")
     load.progress()
-    return "the leader slowed down writes" if "slowing down writes" in ensemble[leader].log() else None
+    slowdowns = int(ensemble.wait("the leader's figures", lambda: ensemble[leader].figures().get("zk_write_slowdown_count")))
+    if slowdowns != (logged := ensemble[leader].log(ensemble[leader].log_start).count("slowing down writes")):
+        raise Wrong(f"the leader has counted {slowdowns} slowdowns, but logged {logged}")
+    return "the leader slowed down writes" if slowdowns else None
 
 
 @case(config={"tickTime": 500, "initLimit": 2, "syncLimit": 12})

@@ -94,7 +94,7 @@ fn seeds() {
         let total = &tally.total;
         let met = [total.crashes, total.disk_failures, total.snapshots, total.truncations, total.installs];
         let more = [total.wiped, total.restored, total.reconfigured, total.joiners_restarted];
-        let mut met = met.into_iter().chain(more).chain([total.hangs, total.probes, total.long_ends]);
+        let mut met = met.into_iter().chain(more).chain([total.hangs, total.probes, total.long_ends, total.slowdowns]);
         assert!(met.all(|times| times > 0) && total.elections > count, "{total:?}");
         assert!(total.undecided * 1000 <= total.linear, "{total:?}");
     }

@@ -356,9 +356,13 @@ impl Plan {
             latency: random.between(50, 3_000),
             slow_per_mille: if random.one_in(2) { 0 } else { random.below(50) },
             history_max: random.between(1, 200) as usize,
-            // `piece_bytes` and `link_lag` use the same random draw, so that small pieces never occur together with
-            // slow links. That combination would prevent a learner from keeping up with the clients' writes.
-            piece_bytes: if Random::new(seed ^ 0x1a6).one_in(2) { 200 } else { 20_000 },
+            // `piece_bytes` and `link_lag` use the same random draw, so that small pieces seldom occur together with
+            // slow links. With that combination, a learner falls behind the clients, and the leader slows them down.
+            piece_bytes: if Random::new(seed ^ 0x1a6).one_in(2) || Random::new(seed ^ 0x510).one_in(4) {
+                200
+            } else {
+                20_000
+            },
             link_lag: {
                 let mut random = Random::new(seed ^ 0x1a6);
                 if random.one_in(2) { random.below(5_000) } else { random.between(50_000, 800_000) }

@@ -71,6 +71,9 @@ pub fn run(plan: Plan) -> Outcome {
     world.figures.simulated = world.now;
     world.figures.committed = world.ledger.entries.len() as u64;
     world.figures.long_ends = world.ledger.long_ends;
+    if result.is_ok() {
+        world.figures.slowdowns += world.servers.iter().map(Server::slowdowns).sum::<u64>();
+    }
     for client in &world.clients {
         world.figures.writes += client.writes_done;
         world.figures.requests += client.requests_done;

@@ -148,6 +148,12 @@ impl Server {
         let serving = [Standing::Standalone, Standing::Leading, Standing::Following, Standing::Observing];
         self.standing().is_some_and(|standing| serving.contains(&standing))
     }
+
+    /// How many times the running process has slowed down its commits for a joining voter.
+    pub fn slowdowns(&self) -> u64 {
+        let report = self.process.as_ref().and_then(|process| process.replica.condition().ensemble);
+        report.map_or(0, |report| report.syncs.slowdowns)
+    }
 }
 
 /// See the module documentation.
@@ -504,6 +510,7 @@ impl World {
             own.device = own.device.crash_image(seed);
             own.is_powered = false;
         }
+        self.figures.slowdowns += own.slowdowns();
         own.process = None;
         self.trace(|| format!("server {server} is down: {crash:?}"));
         for (stream, side) in self.network.of_process(server, life) {

@@ -216,6 +216,8 @@ pub struct Figures {
     pub probes: u64,
     /// Sessions that ended with more ephemerals than a record can list.
     pub long_ends: u64,
+    /// How many times a leader slowed down its commits for a joining voter.
+    pub slowdowns: u64,
     /// The number of requests that were checked for linearizability. `undecided`, below, is the number of znodes whose
     /// check hit the step limit.
     pub linear: u64,
@@ -248,6 +250,7 @@ impl Figures {
         self.hangs += other.hangs;
         self.probes += other.probes;
         self.long_ends += other.long_ends;
+        self.slowdowns += other.slowdowns;
         self.linear += other.linear;
         self.undecided += other.undecided;
         self.simulated += other.simulated;

@@ -48,6 +48,10 @@ impl Stats {
         self.syncs.revalidations += 1;
     }
 
+    pub(super) const fn count_slowdown(&mut self) {
+        self.syncs.slowdowns += 1;
+    }
+
     /// Builds the part of the report that is common to all roles. A leader or learner then adds its own figures.
     pub(super) const fn report(&self, standing: Standing, voters: u64, digest_mismatches: u64) -> EnsembleReport {
         EnsembleReport {

@@ -52,6 +52,7 @@ pub(super) fn figures(stats: &ShardStats, replica: &ReplicaReport) -> Figures {
 pub(super) fn add_ensemble_counters(figures: &mut Figures, ensemble: &EnsembleReport) {
     figures.add(Counter::DiffSyncs, ensemble.syncs.diffs);
     figures.add(Counter::SnapSyncs, ensemble.syncs.snapshots);
+    figures.add(Counter::WriteSlowdowns, ensemble.syncs.slowdowns);
     figures.add(Counter::Revalidations, ensemble.syncs.revalidations);
     figures.add(Counter::Commits, ensemble.commits);
     if ensemble.standing == Standing::Leading {

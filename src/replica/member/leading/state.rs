@@ -444,10 +444,13 @@ impl Leading {
                 tracing::info!(target: "ensemble", ?link, ?peer, why, "closing learner connection");
                 self.close_link(cx.core, link);
             }
-            LeaderAction::Throttled { server, bytes_per_second } => tracing::warn!(
-                target: "ensemble",
-                server = server.0, bytes_per_second, "slowing down writes so that a joining member can catch up"
-            ),
+            LeaderAction::Throttled { server, bytes_per_second } => {
+                cx.stats.count_slowdown();
+                tracing::warn!(
+                    target: "ensemble",
+                    server = server.0, bytes_per_second, "slowing down writes so that a joining member can catch up"
+                );
+            }
             LeaderAction::Unthrottled => tracing::info!(target: "ensemble", "writes run at full speed again"),
             LeaderAction::Established { epoch } => self.establish(cx, epoch)?,
             LeaderAction::Commit { through } => self.commit(cx, through),
@@ -811,7 +814,10 @@ impl Primary for Leading {
     }
 
     fn on_ending(&mut self, core: &mut Core, session: SessionId) {
-        self.close_left(core, session);
+        // If the old connection asked to close the session, it stays open for the response.
+        if !self.left.get(&session).is_some_and(|(_, old)| self.endings.owes(session, *old)) {
+            self.close_left(core, session);
+        }
     }
 }
 

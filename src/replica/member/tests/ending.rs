@@ -82,6 +82,20 @@ fn a_large_session_close_is_split_into_steps_unless_there_are_apache_learners() 
 }
 
 #[test]
+fn a_large_session_close_on_the_old_connection_is_answered() {
+    for (first, second) in [(3, 1), (1, 3), (1, 2)] {
+        let mut world = World::with_steps(u32::MAX);
+        world.run(2_000);
+        let session = world.open_with_ephemerals(first);
+        world.come(second, session);
+        let close = Write::alone(CONNECTION, session, 8, OpCode::CLOSE_SESSION, &[]);
+        let answers = world.ask(first, ShardItem::Write(close), Vec::new());
+        assert!(matches!(answers.first(), Some((ReplyKind::Last(_), _))), "from {first} to {second}: {answers:?}");
+        world.check_all_is_gone();
+    }
+}
+
+#[test]
 fn an_expired_session_is_disconnected_before_its_ephemerals_are_deleted() {
     for id in 1..=3 {
         let mut world = World::with_steps(u32::MAX);
