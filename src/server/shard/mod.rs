@@ -408,8 +408,12 @@ impl Shard {
 
     /// Handles a message from the replica.
     fn hear(self: &Rc<Self>, message: ToShard) {
-        if let ToShard::Published(published) = &message {
-            self.publish(published);
+        match &message {
+            ToShard::Published(published) => self.publish(published),
+            // A role change closes all connections. First send the responses that were published before it, such as
+            // the response to the `reconfig` that caused the change.
+            ToShard::Standing(..) => self.clone().end_turn(),
+            _ => {}
         }
         let state = &mut *self.state.borrow_mut();
         match message {
