@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::PeerOptions;
 use crate::ids::ServerId;
-use crate::quorum::{Member, Membership};
+use crate::quorum::{HostPort, Member, Membership};
 
 /// The servers whose addresses this server knows, and so can connect to.
 pub struct View {
@@ -43,6 +43,15 @@ impl View {
         let known = self.known.borrow();
         let newer = || known.last_seen.as_ref().and_then(|newer| newer.members.get(&id));
         known.committed.members.get(&id).or_else(newer).cloned()
+    }
+
+    /// The election addresses of server `id` in the committed configuration, then those in the proposed one. The server
+    /// may already use the proposed addresses, if that configuration was committed while this server was down.
+    pub(super) fn election_addresses(&self, id: ServerId) -> Vec<HostPort> {
+        let known = self.known.borrow();
+        let memberships = std::iter::once(&known.committed).chain(&known.last_seen);
+        let members = memberships.filter_map(|membership| membership.members.get(&id));
+        members.flat_map(|member| &member.addresses).map(|address| address.election.clone()).collect()
     }
 
     /// Whether server `id` is in the committed configuration or in the proposed one (`last_seen`).
@@ -85,6 +94,8 @@ mod tests {
         let view = View::new(&PeerOptions::new(ServerId(1), first.clone()));
         view.configure(ServerId(1), first, Some(members("server.2=x:1:2\nserver.3=c:1:2\nversion=5")));
         assert_eq!(view.member(ServerId(2)).unwrap().addresses[0].quorum.host, "b", "the active config wins");
+        let hosts: Vec<_> = view.election_addresses(ServerId(2)).into_iter().map(|address| address.host).collect();
+        assert_eq!(hosts, ["b", "x"]);
         assert!(view.is_member(ServerId(3)) && !view.is_member(ServerId(4)));
         // A removed server keeps its address until a configuration gives it another.
         view.configure(ServerId(1), members("server.2=x:1:2\nserver.3=c:1:2\nversion=5"), None);

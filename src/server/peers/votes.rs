@@ -359,14 +359,11 @@ impl Votes {
 
     /// Connects to the election port of server `to`. Tries its addresses in turn until one works.
     async fn dial_once(self: &Rc<Self>, to: ServerId) -> io::Result<Dialled> {
-        let configured = self.view.member(to);
-        let mut addresses: Vec<_> =
-            configured.into_iter().flat_map(|member| member.addresses).map(|address| address.election).collect();
-        if let Some(peer) = self.peers.borrow().get(&to) {
-            for address in &peer.announced {
-                if !addresses.contains(address) {
-                    addresses.push(address.clone());
-                }
+        let announced = self.peers.borrow().get(&to).map(|peer| peer.announced.clone()).unwrap_or_default();
+        let mut addresses = Vec::new();
+        for address in self.view.election_addresses(to).into_iter().chain(announced) {
+            if !addresses.contains(&address) {
+                addresses.push(address);
             }
         }
         let mut last = io::Error::new(io::ErrorKind::NotFound, "the server has no address");
