@@ -151,6 +151,8 @@ pub(super) struct Found {
     /// its epochs from the last zxid in its log. It would then wrongly claim to have finished synchronizing with the
     /// leader of epoch 5.
     pub(super) is_unsaved: bool,
+    /// Whether the epoch files are an older copy than the log. `epochs` then holds the epoch of the log's last record.
+    pub(super) is_outdated: bool,
 }
 
 fn temporary(name: &str) -> String {
@@ -173,9 +175,12 @@ pub fn is_epoch_file(name: &str) -> bool {
 /// saves the new `current`. Keeping the older `current` is safe, because the server then loses every election against
 /// servers with the newer epoch.
 ///
+/// If the epoch of `last` also exceeds `accepted`, `dataDir` is an older copy than `dataLogDir`. See
+/// [`Found::is_outdated`].
+///
 /// # Errors
-/// Fails if both epoch files are damaged, or if the `accepted` and `current` epochs contradict each other or the local
-/// history.
+/// Fails if both epoch files are damaged, or if the `accepted` and `current` epochs contradict each other. Also fails if
+/// Apache's text files contradict the local history.
 pub(super) fn read(disk: &mut dyn Disk, last: Zxid) -> Result<Found, StorageError> {
     let saved = Copies::read(disk)?;
     let of_history = last.epoch();
@@ -189,10 +194,15 @@ pub(super) fn read(disk: &mut dyn Disk, last: Zxid) -> Result<Found, StorageErro
         in_doubt: saved.newest.is_some_and(|epochs| epochs.in_doubt),
         history: read_history(disk)?,
     };
+    if saved.newest.is_some() && found.current <= found.accepted && found.accepted < of_history {
+        // A log with a record of an epoch also holds the whole history that the epoch began with. So `current` may rise.
+        let epochs = Epochs { accepted: of_history, current: of_history, ..found };
+        return Ok(Found { epochs, is_unsaved: true, is_outdated: true });
+    }
     // Choose the file names for error messages: this server's epoch file if it exists, otherwise Apache's files.
     let names = if saved.newest.is_some() { [COPY_NAMES[0]; 2] } else { [ACCEPTED_NAME, CURRENT_NAME] };
     check(found, last, names, accepted.is_some())?;
-    Ok(Found { epochs: found, is_unsaved: !saved.are_both_sound })
+    Ok(Found { epochs: found, is_unsaved: !saved.are_both_sound, is_outdated: false })
 }
 
 /// Whether the `saved` epochs show that the log is lost. Until the first snapshot exists, the epochs are the only
@@ -653,7 +663,7 @@ mod tests {
     /// learner first saves the leader's history, and only then the new current epoch. In the opposite order, a crash
     /// could leave the learner reporting an epoch whose history it lacks.
     #[test]
-    fn the_log_may_be_ahead_of_the_current_epoch_but_not_of_the_accepted_epoch() {
+    fn a_log_ahead_of_the_accepted_epoch_shows_outdated_epoch_files() {
         assert_eq!(said(&[(ACCEPTED_NAME, "5"), (CURRENT_NAME, "4")], 5), Ok((5, 4)));
         let error = said(&[(ACCEPTED_NAME, "4"), (CURRENT_NAME, "4")], 5).expect_err("epoch 5 is not accepted");
         assert_eq!(error.file(), CURRENT_NAME);
@@ -664,8 +674,8 @@ mod tests {
         assert_eq!(error.file(), CURRENT_NAME);
         let mut disk = SimDisk::new(1);
         save(&mut disk, Some(Epoch(4)), Some(Epoch(4))).expect("disk space");
-        let found = read(&mut disk, Zxid::new(Epoch(5), 1));
-        assert_eq!(found.map(|found| found.epochs).expect_err("epoch 5 is not accepted").file(), COPY_NAMES[0]);
+        let found = read(&mut disk, Zxid::new(Epoch(5), 1)).expect("an older copy of dataDir");
+        assert_eq!((found.epochs, found.is_outdated), (epochs(5, 5), true));
     }
 
     #[test]

@@ -139,7 +139,16 @@ fn member_epochs(
     has_lost_records: bool,
 ) -> Result<(Epochs, Option<EpochRepair>), StorageError> {
     let found = epochs::read(disk, last)?;
-    if has_lost_records || epochs::is_log_lost(disk, found.epochs)? {
+    if found.is_outdated {
+        // The member may have forgotten a promise to a later leader, so it is in doubt as well.
+        tracing::warn!(
+            target: "storage",
+            last_zxid = %last,
+            "dataDir is an older copy than dataLogDir. This member takes its epochs from the log, and does not vote \
+             until it has caught up with a leader or has heard from all other voters"
+        );
+    }
+    if has_lost_records || found.is_outdated || epochs::is_log_lost(disk, found.epochs)? {
         let epochs = found.epochs.after_loss(last);
         return Ok((epochs, Some(EpochRepair::RecordLoss(epochs))));
     }
