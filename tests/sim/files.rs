@@ -76,11 +76,7 @@ impl World {
             is_saved || own.process.is_none() || own.life > 1 && self.now < own.down_since + 5_000_000
         };
         let servers: Vec<usize> = (0..self.servers.len()).filter(has_saved).collect();
-        // Skip the check if the reconfiguration removed the leader. In that case a member cannot find out what the
-        // other members have saved.
-        let leader = self.leaders.get(&Zxid(version).epoch());
-        let stays = leader.is_some_and(|(leader, _)| membership.is_participant(server_id(*leader)));
-        if stays && !Ledger::is_quorum(membership, servers.iter().copied()) {
+        if !Ledger::is_quorum(membership, servers.iter().copied()) {
             let text = membership.to_text();
             let ids: Vec<_> = servers.into_iter().map(server_id).collect();
             self.check(Err(format!("a reconfiguration is answered before it is saved, only {ids:?} have {text:?}")));

@@ -502,10 +502,7 @@ fn newest_membership_is_used_from_any_file() {
         [dynamic("5", "server.2=b:1:2;1.1.1.1:2999"), dynamic("1a", "server.1=a:1:2\nserver.2=b:1:2;127.0.0.1:2999")];
     let (notices, port, quorum) = load("", &saved);
     assert_eq!((quorum.ensemble.version, quorum.ensemble.members.len(), port), (0x1a, 2, 2999));
-    assert!(
-        notices.contains("zoo.cfg.dynamic.1a: server.N: the server uses the members in this file"),
-        "{notices}"
-    );
+    assert!(notices.contains("zoo.cfg.dynamic.1a: server.N: the server uses the members in this file"), "{notices}");
     // With `version=1a`, zoo.cfg is as new as the newest saved file, so the members in zoo.cfg are used.
     let (notices, port, quorum) = load("version=1a", &saved);
     assert_eq!((quorum.ensemble.version, quorum.ensemble.members.len(), port), (0x1a, 3, 2181));

@@ -191,8 +191,9 @@ impl Leader {
         self.charge_commit(outstanding_bytes - self.outstanding_bytes);
         self.act(LeaderAction::Commit { through });
         if let Some(designated) = designated {
+            let ends_term = !self.keeps_its_place();
             self.activate(designated);
-            self.ask_whether_saved();
+            self.ask_whether_saved(ends_term);
             self.send_withheld();
             self.retire_if_alone();
             self.close_paused();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::link::Handshake;
 use super::{Leader, LeaderAction, LeaderPhase, LinkId, Summary};
 use crate::ids::{Epoch, HistoryId, ServerId, Zxid};
+use crate::quorum::Membership;
 use crate::time::Instant;
 use crate::wire::jute::Reader;
 use crate::wire::quorum::{LeaderInfo, LearnerInfo, PROTOCOL_VERSION, PacketType, QuorumPacket};
@@ -86,7 +87,10 @@ impl Leader {
                 server.0, info.protocol
             ));
         }
-        if info.config_version > self.options.membership.version {
+        // A leader with `reconfigEnabled=false` keeps version 0. Other members may have given the same configuration a
+        // version, and must still be able to follow it.
+        let is_same = !self.options.reconfig_enabled && !Membership::is_reconfiguration(info.config_version);
+        if info.config_version > self.options.membership.version && !is_same {
             return Err(format!(
                 "server {} has a later configuration ({:x}) than the leader ({:x})",
                 server.0, info.config_version, self.options.membership.version
@@ -152,6 +156,7 @@ impl Leader {
 
     fn say_epoch(&mut self, now: Instant, id: LinkId) {
         let info = self.options.key.add_to(PacketType::LEADERINFO, LeaderInfo::to_bytes(self.options.history));
+        let info = LeaderInfo::add_handover_marker(&info);
         self.send(id, QuorumPacket::with_data(PacketType::LEADERINFO, self.start_of_epoch(), info));
         let deadline = now + self.options.settings.init_timeout();
         if let Some(link) = self.links.get_mut(&id) {

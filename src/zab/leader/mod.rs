@@ -390,7 +390,7 @@ impl Leader {
 
     /// Tells the leader that the connection to a learner has closed.
     pub fn link_closed(&mut self, link: LinkId) {
-        self.learner_left(link);
+        self.note_saved_by(link);
         self.forget_link(link);
     }
 
@@ -488,6 +488,7 @@ impl Leader {
                 let identities = packet.authinfo.unwrap_or_default();
                 self.act(LeaderAction::Request { link: id, request, identities });
             }
+            PacketType::SYNC => self.confirm_handover_to(id),
             // Ignore other packet types. Apache's leader also keeps the link open, and only logs a warning.
             _ => {}
         }

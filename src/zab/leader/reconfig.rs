@@ -9,6 +9,7 @@ use super::link::Link;
 use super::{Leader, LeaderAction, LeaderPhase, LinkId};
 use crate::ids::{ServerId, Zxid};
 use crate::quorum::{HostPort, Membership};
+use crate::wire::quorum::{PacketType, QuorumPacket};
 
 /// Tracks a newly activated configuration until a quorum has saved it.
 ///
@@ -20,8 +21,13 @@ pub(super) struct Unsaved {
     /// The first ping round after the configuration was activated. Once a quorum has answered this round, that quorum
     /// has saved the configuration.
     round: u64,
-    /// Servers that have disconnected since the activation.
-    left: BTreeSet<ServerId>,
+    /// Whether the configuration ends this term, because it names another leader or gives this leader a new address.
+    /// Only then do learners have a reason to disconnect.
+    ends_term: bool,
+    /// If `ends_term` is set: the servers that have disconnected or asked for a confirmation since the activation.
+    saved: BTreeSet<ServerId>,
+    /// The links that wait for the confirmation. See [`Leader::confirm_handover_to`].
+    askers: BTreeSet<LinkId>,
 }
 
 impl Leader {
@@ -123,8 +129,9 @@ impl Leader {
     }
 
     /// Asks the learners whether they have saved the configuration that was just activated.
-    pub(super) fn ask_whether_saved(&mut self) {
-        self.unsaved = Some(Unsaved { round: self.ping_round + 1, left: BTreeSet::new() });
+    pub(super) fn ask_whether_saved(&mut self, ends_term: bool) {
+        let round = self.ping_round + 1;
+        self.unsaved = Some(Unsaved { round, ends_term, saved: BTreeSet::new(), askers: BTreeSet::new() });
         if self.retires_at_tick.is_none() {
             self.ping_all();
         }
@@ -142,29 +149,56 @@ impl Leader {
         self.is_saving = is_saving;
     }
 
-    /// Emits `Saved` once a quorum has saved the new configuration. A member proves that it has saved the configuration
-    /// by answering a ping that was sent after the activation.
+    /// Emits `Saved` once a quorum has saved the new configuration. See [`Unsaved`] for what counts as proof. This server
+    /// counts itself, so the caller must also wait for its own disk.
     pub(super) fn report_saved_if_confirmed(&mut self) {
-        let confirmed = self.confirmed_round;
-        if self.unsaved.take_if(|unsaved| unsaved.round <= confirmed).is_some() {
+        let Some(unsaved) = &self.unsaved else { return };
+        let answered = self.links.values().filter(|link| link.is_following() && link.confirmed_round >= unsaved.round);
+        let mut saved: BTreeSet<_> = answered.map(|link| link.server).chain(unsaved.saved.iter().copied()).collect();
+        // A learner that asks about a handover does not wait for this server's disk.
+        saved.extend(self.retires_at_tick.is_none().then_some(self.options.my_id));
+        if let Some(Unsaved { askers, .. }) = self.unsaved.take_if(|_| self.options.membership.contains_quorum(saved)) {
+            askers.into_iter().for_each(|asker| self.confirm_handover_to(asker));
             self.act(LeaderAction::Saved);
         }
     }
 
-    /// Handles a learner that disconnects while this leader is handing over to a new leader. This leader assumes that
-    /// the learner has saved the new configuration. That is normally true, because a learner saves the configuration
-    /// before it leaves for the new leader.
+    /// Notes that the learner on link `id` has saved the configuration that ends this term. The leader also assumes this
+    /// of a learner that disconnects, because a learner saves the configuration before it leaves.
     ///
     /// The assumption is wrong if the learner crashed before it saved the configuration. In the worst case, the members
     /// of the new configuration can then start only if a member of the previous one is running too.
-    pub(super) fn learner_left(&mut self, id: LinkId) {
+    pub(super) fn note_saved_by(&mut self, id: LinkId) {
         let Some(link) = self.links.get(&id).filter(|link| link.has_joined()) else { return };
-        let Some(unsaved) = self.unsaved.as_mut().filter(|_| self.retires_at_tick.is_some()) else { return };
-        unsaved.left.insert(link.server);
-        if self.options.membership.contains_quorum(unsaved.left.iter().copied()) {
-            self.unsaved = None;
-            self.act(LeaderAction::Saved);
+        let Some(unsaved) = self.unsaved.as_mut().filter(|unsaved| unsaved.ends_term) else { return };
+        unsaved.saved.insert(link.server);
+        self.report_saved_if_confirmed();
+    }
+
+    /// Tells the learner on link `id` once a quorum has saved the configuration that ends this leader's term. A learner
+    /// asks for this if its client waits for the response to the `reconfig`. It asks only after it has saved the
+    /// configuration itself.
+    pub(super) fn confirm_handover_to(&mut self, id: LinkId) {
+        match &mut self.unsaved {
+            _ if self.retires_at_tick.is_none() => {}
+            Some(unsaved) => {
+                unsaved.askers.insert(id);
+                self.note_saved_by(id);
+            }
+            None if self.links.contains_key(&id) => {
+                self.send(id, QuorumPacket::new(PacketType::SYNC, Zxid(self.options.membership.version)));
+            }
+            None => {}
         }
+    }
+
+    /// Whether this server is a voter in the newest configuration, at the same address as now.
+    pub(super) fn keeps_its_place(&self) -> bool {
+        let (present, newest, my_id) = (&self.options.membership, self.options.newest(), self.options.my_id);
+        // If the current configuration lists no address for this server, there is nothing to compare. The learners
+        // reached this server anyway, so assume that its address does not change.
+        let is_same = |before| Some(before) == quorum_addresses(newest, my_id);
+        newest.is_participant(my_id) && quorum_addresses(present, my_id).is_none_or(is_same)
     }
 
     /// Chooses the leader for the newest configuration. This server stays leader if it is still a voter at the same
@@ -174,16 +208,8 @@ impl Leader {
     /// `through`. The voter with the highest acknowledged zxid wins. If no voter qualifies, or the others are no quorum
     /// without this server, this server stays leader and must move to its new address.
     pub(super) fn designated_leader(&self, through: Zxid) -> ServerId {
-        let (present, newest) = (&self.options.membership, self.options.newest());
-        let my_id = self.options.my_id;
-        let is_same_place = match (quorum_addresses(present, my_id), quorum_addresses(newest, my_id)) {
-            (Some(before), Some(after)) => before == after,
-            // The current configuration lists no address for this server, so there is nothing to compare. The learners
-            // reached this server anyway, so assume that its address does not change.
-            (None, Some(_)) => true,
-            (_, None) => false,
-        };
-        if newest.is_participant(my_id) && is_same_place {
+        let (newest, my_id) = (self.options.newest(), self.options.my_id);
+        if self.keeps_its_place() {
             return my_id;
         }
         // This server may have logged proposals that it has withheld. It would then be ahead of a successor, and so

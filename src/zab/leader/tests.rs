@@ -43,6 +43,10 @@ fn info(kind: PacketType, server: i64, accepted: u32) -> QuorumPacket {
     QuorumPacket::with_data(kind, zxid(accepted, 0), LearnerInfo::to_bytes(ServerId(server), 0, HistoryId::UNKNOWN))
 }
 
+fn leader_info(history: HistoryId) -> Bytes {
+    LeaderInfo::add_handover_marker(&LeaderInfo::to_bytes(history))
+}
+
 fn follower_info(server: i64, accepted: u32) -> QuorumPacket {
     info(PacketType::FOLLOWERINFO, server, accepted)
 }
@@ -159,7 +163,7 @@ fn zk1319_zk1291_the_epoch_is_saved_before_it_is_proposed() {
     leader.epochs_saved(NOW, Epoch(4), Epoch(4));
     assert_eq!(actions(&mut leader), []);
     leader.epochs_saved(NOW, EPOCH, Epoch(4));
-    let said = QuorumPacket::with_data(PacketType::LEADERINFO, START, LeaderInfo::to_bytes(HistoryId::UNKNOWN));
+    let said = QuorumPacket::with_data(PacketType::LEADERINFO, START, leader_info(HistoryId::UNKNOWN));
     assert_eq!(actions(&mut leader), [sent(A, said.clone()), sent(B, said)]);
 }
 
@@ -318,7 +322,7 @@ fn a_leader_without_a_history_id_adopts_that_of_a_member() {
         feed(&mut leader, A, QuorumPacket::with_data(PacketType::FOLLOWERINFO, zxid(4, 0), told));
         assert_eq!(leader.history(), HistoryId(taken));
         leader.epochs_saved(NOW, EPOCH, Epoch(0));
-        let told = LeaderInfo::to_bytes(HistoryId(taken));
+        let told = leader_info(HistoryId(taken));
         let said = sent(A, QuorumPacket::with_data(PacketType::LEADERINFO, START, told));
         assert_eq!(actions(&mut leader), [said]);
     }

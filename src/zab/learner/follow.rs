@@ -59,6 +59,10 @@ impl Learner {
                 self.act(LearnerAction::TouchesWanted);
                 Ok(())
             }
+            PacketType::SYNC if self.leader_confirms_handover && zxid != Zxid::ZERO => {
+                self.act(LearnerAction::HandoverConfirmed);
+                Ok(())
+            }
             PacketType::SYNC => {
                 if let Some(rest) = self.syncs.checked_sub(1) {
                     self.syncs = rest;
@@ -163,6 +167,19 @@ impl Learner {
         let data = ForwardedRequest::encode(session, cxid, op, body);
         let authinfo = Some(identities);
         self.send(QuorumPacket { kind: PacketType::REQUEST, zxid: Zxid(-1), data: Some(data), authinfo });
+    }
+
+    /// Whether the leader answers [`Learner::ask_about_handover`]. Apache's leader and older versions of ours do not.
+    pub const fn can_ask_about_handover(&self) -> bool {
+        self.leader_confirms_handover
+    }
+
+    /// Asks a leader that hands over whether a quorum has saved the configuration with this `version`. Call this only
+    /// after this server has saved that configuration. The answer is [`LearnerAction::HandoverConfirmed`].
+    pub fn ask_about_handover(&mut self, version: i64) {
+        if self.may_speak() {
+            self.send(QuorumPacket::new(PacketType::SYNC, Zxid(version)));
+        }
     }
 
     /// Asks the leader whether a reconnecting client's session is valid. The answer is [`LearnerAction::Revalidated`].

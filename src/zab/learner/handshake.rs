@@ -54,6 +54,7 @@ impl Learner {
             return Err(Refusal::protocol(why.to_owned()));
         }
         self.gives_signs = info.takes_signs;
+        self.leader_confirms_handover = info.confirms_handover;
         let epoch = packet.zxid.epoch();
         if packet.zxid < Zxid::ZERO || epoch < self.accepted {
             let why = format!("the leader's epoch {:#x} is below the accepted {:#x}", epoch.0, self.accepted.0);

@@ -118,6 +118,8 @@ pub enum LearnerAction {
     /// The oldest unanswered `sync` request from this server's clients is complete. The learner has already emitted all
     /// commits that came before it.
     SyncDone,
+    /// The answer to [`Learner::ask_about_handover`]: a quorum has saved the new configuration.
+    HandoverConfirmed,
     /// The leader's answer to a request to revalidate a session.
     Revalidated {
         /// The session id.
@@ -208,6 +210,8 @@ pub struct Learner {
     /// next field, `sign_given`, is the time of the last ping.
     gives_signs: bool,
     sign_given: Instant,
+    /// See [`crate::wire::quorum::LeaderInfo::confirms_handover`].
+    leader_confirms_handover: bool,
     /// The zxid at which synchronization began. This server already has all records up to it.
     base: Zxid,
     /// The last record given to the log.
@@ -274,6 +278,7 @@ impl Learner {
             leaders_key: KeyUse::Unable,
             heard: now,
             gives_signs: false,
+            leader_confirms_handover: false,
             sign_given: now,
             base: last_logged,
             appended: last_logged,

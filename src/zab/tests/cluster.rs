@@ -885,6 +885,7 @@ impl Cluster {
                 assert_eq!((active.version, designated), (Zxid::new(learner.epoch(), 0).0, None));
             }
             LearnerAction::Serving { .. } => self.check_learner(id),
+            LearnerAction::HandoverConfirmed => panic!("no learner here asks about a handover"),
             LearnerAction::SyncDone => self.check_sync(id),
             LearnerAction::Revalidated { .. } | LearnerAction::Withheld { .. } | LearnerAction::MovedAway { .. } => {}
             LearnerAction::TouchesWanted => learner.touches(&[(SessionId(7), 1000)]),

@@ -21,7 +21,19 @@ pub(super) struct Reconfiguration {
     /// confirmation. The leader confirms a reconfiguration once a quorum has saved it. The number can exceed 1, because
     /// a second reconfiguration can commit before the first is confirmed (seed 195039 of the simulator).
     unconfirmed: u32,
+    handover: Handover,
     leaves: Option<StepDown>,
+}
+
+/// The wait for the confirmation of a configuration that changes the leader.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Handover {
+    /// No response waits for such a confirmation.
+    #[default]
+    None,
+    /// This server asks the leader as soon as it has saved the configuration itself.
+    Saving,
+    Asked,
 }
 
 impl Reconfiguration {
@@ -35,32 +47,59 @@ impl Reconfiguration {
     /// Call this when closing the open batch. Returns whether the caller must delay publishing it. A batch with the
     /// response to a `reconfig` must wait until both this server and a quorum have saved the new configuration.
     pub(super) fn take_open_answer(&mut self, configurations: &Configurations) -> bool {
-        std::mem::take(&mut self.is_answer_open) && (configurations.is_saving() || self.unconfirmed > 0)
+        std::mem::take(&mut self.is_answer_open) && (configurations.is_saving() || self.awaits_quorum())
+    }
+
+    fn awaits_quorum(&self) -> bool {
+        self.unconfirmed > 0 || self.handover != Handover::None
     }
 
     /// Holds back the response to a client's `reconfig` until a quorum has saved the configuration that was just
     /// activated. The caller must send the leader a `sync` with the returned session id. The wait ends when the leader
     /// answers that `sync`.
     ///
-    /// Returns `None` if no client of this server requested the configuration. It also returns `None` if the new
-    /// configuration changes the leader.
+    /// Returns `None` if no client of this server requested the configuration.
     ///
     /// The answer to the `sync` proves that a quorum has saved the configuration. Before it answers, the leader waits
     /// until a quorum has responded to a ping or proposal sent after the activation. Each member saves the
     /// configuration before it responds to such a packet.
-    ///
-    /// If the reconfiguration changes the leader, this server sends no `sync`. An answer from the new leader would not
-    /// give the same proof.
-    pub(super) fn begin_quorum_wait(&mut self, leader_stays: bool) -> Option<SessionId> {
-        let session = self.requested_by.take().filter(|_| leader_stays);
+    pub(super) fn begin_quorum_wait(&mut self) -> Option<SessionId> {
+        let session = self.requested_by.take();
         self.unconfirmed += u32::from(session.is_some());
         session
+    }
+
+    /// Like `begin_quorum_wait`, for a configuration that changes the leader. The old leader answers no more `sync`
+    /// requests, so this server asks it for a confirmation of the handover. That confirmation also covers the earlier
+    /// configurations.
+    ///
+    /// If the leader cannot confirm a handover, the response waits only until this server has saved the configuration.
+    pub(super) fn begin_handover_wait(&mut self, zab: &mut Learner, cx: &Context<'_>) {
+        let is_awaited = self.requested_by.take().is_some() || self.unconfirmed > 0;
+        if is_awaited && zab.can_ask_about_handover() {
+            (self.unconfirmed, self.handover) = (0, Handover::Saving);
+            self.ask_if_saved(zab, cx);
+        }
+    }
+
+    /// Asks for the confirmation of a handover, if one is needed and this server has saved the configuration.
+    pub(super) fn ask_if_saved(&mut self, zab: &mut Learner, cx: &Context<'_>) {
+        if self.handover == Handover::Saving && !cx.configurations.is_saving() {
+            self.handover = Handover::Asked;
+            zab.ask_about_handover(cx.configurations.active().version);
+        }
+    }
+
+    /// Notes that a quorum has saved the configuration that changes the leader.
+    pub(super) fn end_handover_wait(&mut self, cx: &mut Context<'_>) -> Step {
+        self.handover = Handover::None;
+        self.finish_if_saved(cx)
     }
 
     /// Notes that a quorum has saved a new configuration. Call this when the leader answers a `sync` that was sent
     /// after `begin_quorum_wait`. If several such waits are pending, the answer ends the oldest one.
     pub(super) fn end_quorum_wait(&mut self, cx: &mut Context<'_>) -> Step {
-        self.unconfirmed -= 1;
+        self.unconfirmed = self.unconfirmed.saturating_sub(1);
         self.finish_if_saved(cx)
     }
 
@@ -79,7 +118,7 @@ impl Reconfiguration {
     /// waiting for the `reconfig` response, sends it. Any step-down that `leave_when_saved` has scheduled happens now,
     /// or in a later turn if a response was just sent.
     pub(super) fn finish_if_saved(&mut self, cx: &mut Context<'_>) -> Step {
-        if cx.configurations.is_saving() || self.unconfirmed > 0 {
+        if cx.configurations.is_saving() || self.awaits_quorum() {
             return Ok(());
         }
         self.is_answer_open = false;

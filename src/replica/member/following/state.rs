@@ -311,6 +311,7 @@ impl Following {
     pub(crate) fn handle_configurations_saved(&mut self, cx: &mut Context<'_>) -> Step {
         self.zab.configuration_saved(cx.now());
         self.answer_pings(cx.core);
+        self.reconfiguration.ask_if_saved(&mut self.zab, cx);
         self.reconfiguration.finish_if_saved(cx)
     }
 
@@ -376,6 +377,7 @@ impl Following {
                     self.reconfiguration.end_quorum_wait(cx)?;
                 }
             }
+            LearnerAction::HandoverConfirmed => self.reconfiguration.end_handover_wait(cx)?,
             LearnerAction::Revalidated { session, valid } => {
                 self.forwarding.handle_revalidated(cx.core, session, valid)
             }
@@ -485,7 +487,9 @@ impl Following {
         reconfig::log_if_older(cx, &membership);
         let before = cx.configurations.activate(cx.core, cx.election, &membership);
         let leader = self.zab.leader();
-        if let Some(session) = self.reconfiguration.begin_quorum_wait(designated == Some(leader)) {
+        if designated.is_some_and(|designated| designated != leader) {
+            self.reconfiguration.begin_handover_wait(&mut self.zab, cx);
+        } else if let Some(session) = self.reconfiguration.begin_quorum_wait() {
             self.forwarding.send_own_sync(&mut self.zab, session);
         }
         let Some(before) = before else { return Ok(()) };
@@ -496,6 +500,10 @@ impl Following {
             None => reconfiguring::is_same_leader(leader, &before, &membership),
         };
         if is_same_leader && observes == self.zab.is_observer() {
+            if !reconfiguring::is_same_leader(leader, &before, &membership) {
+                // The leader will disconnect soon, and then lead at its new address without an election.
+                cx.handover.designate(designated);
+            }
             return Ok(());
         }
         cx.handover.designate(designated);

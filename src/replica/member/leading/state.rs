@@ -51,6 +51,7 @@ pub(crate) struct Leading {
     /// Set if the leader has decided to step down, but must first finish saving the ensemble configuration to disk. It
     /// steps down as soon as that save completes.
     leaves: Option<StepDown>,
+    moves: Move,
     /// Timing data for the latency metrics, with one entry per batch that is not yet durable on this server. An entry
     /// holds the batch's last zxid and the times at which its records were created. The batch cannot carry this data
     /// itself, because a quorum may commit the batch before the local write finishes.
@@ -68,6 +69,18 @@ enum Phase {
     /// Otherwise it inherited the reconfiguration from an earlier leader and never started serving.
     Retiring { was_established: bool },
 }
+
+/// Whether a reconfiguration has given this leader a new address. The leader then steps down, and leads again there.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Move {
+    No,
+    /// The leader keeps its learners until a quorum has saved the configuration.
+    WhenSaved,
+    /// A quorum had saved the configuration at this time.
+    Saved(Instant),
+}
+
+const HAS_NEW_ADDRESS: &str = "the ensemble was reconfigured: this leader has a new address";
 
 /// Methods that start and end the leader role.
 impl Leading {
@@ -99,6 +112,7 @@ impl Leading {
             left: BTreeMap::new(),
             is_configuration_saved: false,
             leaves: None,
+            moves: Move::No,
             unlogged: VecDeque::new(),
         }
     }
@@ -126,6 +140,9 @@ impl Leading {
         if is_disk_full && self.has_clients() && self.zab.is_dispensable() {
             cx.full_disk.count_step_down();
             return Err(StepDown::because("local disk is full, and the other voters can elect a new leader"));
+        }
+        if self.is_move_due(cx) {
+            return Err(StepDown::because(HAS_NEW_ADDRESS));
         }
         if self.leaves.is_some() { self.finish_reconfiguration_if_saved(cx) } else { Ok(()) }
     }
@@ -457,6 +474,9 @@ impl Leading {
             LeaderAction::Activate { membership, designated } => self.activate(cx, &membership, designated)?,
             LeaderAction::Saved => {
                 self.is_configuration_saved = true;
+                if self.moves == Move::WhenSaved {
+                    self.moves = Move::Saved(cx.now());
+                }
                 self.finish_reconfiguration_if_saved(cx)?;
             }
             LeaderAction::Request { link, request, identities } => {
@@ -734,11 +754,21 @@ impl Leading {
             // This server is still the designated leader, but its address has changed. It steps down, and then leads
             // again at the new address.
             cx.handover.designate(Some(my_id));
-            self.is_configuration_saved = true;
-            let step_down = StepDown::because("the ensemble was reconfigured: this leader has a new address");
-            return self.leave_when_saved(cx, step_down);
+            if self.is_deciding() {
+                self.moves = Move::WhenSaved;
+            } else {
+                return self.leave_when_saved(cx, StepDown::because(HAS_NEW_ADDRESS));
+            }
         }
         Ok(())
+    }
+
+    /// Whether this leader should now step down to move to its new address. A learner may still wait for the answer to
+    /// a `sync` before it responds to the `reconfig`, so the leader gives pending `sync` requests one tick.
+    fn is_move_due(&self, cx: &Context<'_>) -> bool {
+        let Move::Saved(at) = self.moves else { return false };
+        let has_waited = cx.now().since(at) >= cx.options.ticks(1);
+        self.is_deciding() && !cx.configurations.is_saving() && (self.zab.pending_syncs() == 0 || has_waited)
     }
 
     /// Schedules this leader to step down once it has saved the new configuration. If the response to the `reconfig`

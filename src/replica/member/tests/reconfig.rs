@@ -126,6 +126,30 @@ fn a_follower_answers_a_second_reconfig_only_after_its_own_confirmation() {
     assert!(!world.answers(1).is_empty());
 }
 
+/// The reconfiguration either removes the leader, or moves it while the new configuration needs it.
+#[test]
+fn a_reconfig_that_ends_the_term_is_answered_only_after_a_quorum_has_saved_it() {
+    let moved = Some("server.3=moved:1:2:participant;3");
+    for (through, joining, leaving) in [(1, None, "3"), (3, None, "3"), (3, moved, "1"), (1, moved, "1")] {
+        let mut world = led();
+        let session = world.open_session(through);
+        world.told.clear();
+        let (bodies, item) = reconfig_request(session, 1, joining, Some(leaving));
+        world.events.push_back((through, Event::Shard(ShardBatch { bodies, items: vec![item] })));
+        // Server 2 acknowledges the proposal, but does not see the commit.
+        for paused in [2, 3, 2] {
+            world.paused = BTreeSet::from([paused]);
+            world.run(200);
+        }
+        assert!(!world.membership(through).members.contains_key(&ServerId(leaving.parse().unwrap())), "committed");
+        assert_eq!(world.answers(through), [], "through {through}, {joining:?}");
+        world.paused.clear();
+        world.run(1_500);
+        assert!(matches!(world.answers(through)[..], [(ReplyKind::Answer(_), _)]), "through {through}, {joining:?}");
+        assert!(!world.standings().contains(&Standing::Looking), "through {through}, {joining:?}");
+    }
+}
+
 #[test]
 fn a_removed_leader_hands_over_to_its_designated_successor_and_follows_it() {
     let mut world = led();

@@ -316,6 +316,42 @@ fn a_removed_leader_designates_the_most_current_follower_and_waits_for_learners_
 }
 
 #[test]
+fn a_removed_leader_confirms_the_handover_once_a_quorum_has_saved_it() {
+    let question = packet(PacketType::SYNC, zxid(5, 1));
+    let mut leader = leading();
+    assert_eq!(feed(&mut leader, A, question.clone()), [], "there is no handover");
+    reconfigure(&mut leader, "server.2=b:1:2\nserver.3=c:1:2", 1);
+    all_acknowledge(&mut leader, &[A, B], 1);
+    assert_eq!(feed(&mut leader, A, question.clone()), [], "only server 2 has saved the configuration");
+    leader.link_closed(B);
+    assert_eq!(actions(&mut leader), [sent(A, question.clone()), LeaderAction::Saved]);
+    assert_eq!(feed(&mut leader, C, question.clone()), [sent(C, question)]);
+}
+
+/// An Apache follower disconnects as soon as it has saved a configuration that gives the leader a new address.
+#[test]
+fn a_disconnect_counts_as_saved_only_if_the_configuration_ends_the_term() {
+    for (host, ends_term) in [("a", false), ("moved", true)] {
+        let mut leader = leading();
+        reconfigure(&mut leader, &format!("server.1={host}:1:2\nserver.2=b:1:2"), 1);
+        all_acknowledge(&mut leader, &[A, B], 1);
+        leader.link_closed(A);
+        assert_eq!(actions(&mut leader).contains(&LeaderAction::Saved), ends_term);
+    }
+}
+
+#[test]
+fn a_leader_without_reconfig_enabled_accepts_a_version_unless_a_reconfiguration_made_it() {
+    for (version, is_accepted) in [(zxid(1, 0), true), (zxid(1, 1), false)] {
+        let mut leader = new();
+        leader.link_opened(NOW, A);
+        let info = LearnerInfo::to_bytes(ServerId(2), version.0, HistoryId::UNKNOWN);
+        let caused = feed(&mut leader, A, QuorumPacket::with_data(PacketType::FOLLOWERINFO, zxid(4, 0), info));
+        assert_eq!(is_closed(&caused, A, "later configuration"), !is_accepted, "{version}");
+    }
+}
+
+#[test]
 fn a_removed_leader_steps_down_even_if_learners_stay_connected() {
     let mut leader = leading();
     reconfigure(&mut leader, "server.2=b:1:2\nserver.3=c:1:2", 1);
