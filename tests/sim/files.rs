@@ -4,7 +4,6 @@
 
 use std::sync::Arc;
 
-use zoo_server::ids::Zxid;
 use zoo_server::quorum::Membership;
 use zoo_server::replica::event::Event;
 
