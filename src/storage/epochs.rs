@@ -175,13 +175,28 @@ pub fn is_epoch_file(name: &str) -> bool {
 /// saves the new `current`. Keeping the older `current` is safe, because the server then loses every election against
 /// servers with the newer epoch.
 ///
-/// If the epoch of `last` also exceeds `accepted`, `dataDir` is an older copy than `dataLogDir`. See
-/// [`Found::is_outdated`].
+/// # Errors
+/// Fails if both epoch files are damaged, or if the `accepted` and `current` epochs contradict each other or the local
+/// history.
+pub(super) fn read(disk: &mut dyn Disk, last: Zxid) -> Result<Found, StorageError> {
+    read_beside(disk, last, Log::MayBeForeign)
+}
+
+/// What is known about the origin of the log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Log {
+    /// A snapshot in `dataDir` has the log's id, so both folders come from the same server.
+    Own,
+    /// `dataLogDir` may be another ensemble's volume. Its records must not be passed off as this ensemble's history.
+    MayBeForeign,
+}
+
+/// Like [`read`], but if the log is this server's own, the epoch of `last` may even exceed the `accepted` epoch. `dataDir`
+/// is then an older copy than `dataLogDir`. See [`Found::is_outdated`].
 ///
 /// # Errors
-/// Fails if both epoch files are damaged, or if the `accepted` and `current` epochs contradict each other. Also fails if
-/// Apache's text files contradict the local history.
-pub(super) fn read(disk: &mut dyn Disk, last: Zxid) -> Result<Found, StorageError> {
+/// As for [`read`].
+pub(super) fn read_beside(disk: &mut dyn Disk, last: Zxid, log: Log) -> Result<Found, StorageError> {
     let saved = Copies::read(disk)?;
     let of_history = last.epoch();
     let (accepted, current) = match saved.newest {
@@ -194,7 +209,7 @@ pub(super) fn read(disk: &mut dyn Disk, last: Zxid) -> Result<Found, StorageErro
         in_doubt: saved.newest.is_some_and(|epochs| epochs.in_doubt),
         history: read_history(disk)?,
     };
-    if saved.newest.is_some() && found.current <= found.accepted && found.accepted < of_history {
+    if log == Log::Own && saved.newest.is_some() && found.current <= found.accepted && found.accepted < of_history {
         // A log with a record of an epoch also holds the whole history that the epoch began with. So `current` may rise.
         let epochs = Epochs { accepted: of_history, current: of_history, ..found };
         return Ok(Found { epochs, is_unsaved: true, is_outdated: true });
@@ -663,7 +678,7 @@ mod tests {
     /// learner first saves the leader's history, and only then the new current epoch. In the opposite order, a crash
     /// could leave the learner reporting an epoch whose history it lacks.
     #[test]
-    fn a_log_ahead_of_the_accepted_epoch_shows_outdated_epoch_files() {
+    fn only_the_servers_own_log_may_be_ahead_of_the_accepted_epoch() {
         assert_eq!(said(&[(ACCEPTED_NAME, "5"), (CURRENT_NAME, "4")], 5), Ok((5, 4)));
         let error = said(&[(ACCEPTED_NAME, "4"), (CURRENT_NAME, "4")], 5).expect_err("epoch 5 is not accepted");
         assert_eq!(error.file(), CURRENT_NAME);
@@ -674,7 +689,9 @@ mod tests {
         assert_eq!(error.file(), CURRENT_NAME);
         let mut disk = SimDisk::new(1);
         save(&mut disk, Some(Epoch(4)), Some(Epoch(4))).expect("disk space");
-        let found = read(&mut disk, Zxid::new(Epoch(5), 1)).expect("an older copy of dataDir");
+        let found = read(&mut disk, Zxid::new(Epoch(5), 1));
+        assert_eq!(found.map(|found| found.epochs).expect_err("epoch 5 is not accepted").file(), COPY_NAMES[0]);
+        let found = read_beside(&mut disk, Zxid::new(Epoch(5), 1), Log::Own).expect("an older copy of dataDir");
         assert_eq!((found.epochs, found.is_outdated), (epochs(5, 5), true));
     }
 

@@ -110,7 +110,8 @@ pub fn recover(
     }
     let history = read_history(disk, &index, &tail, options)?;
     let (epochs, epoch_repair) = if options.is_member {
-        member_epochs(disk, tail.end.zxid, has_lost_records)?
+        let log = if snapshot.is_some() { epochs::Log::Own } else { epochs::Log::MayBeForeign };
+        member_epochs(disk, tail.end.zxid, log, has_lost_records)?
     } else {
         (Epochs { accepted: tail.end.zxid.epoch(), current: tail.end.zxid.epoch(), ..Epochs::default() }, None)
     };
@@ -136,9 +137,10 @@ pub fn recover(
 fn member_epochs(
     disk: &mut dyn Disk,
     last: Zxid,
+    log: epochs::Log,
     has_lost_records: bool,
 ) -> Result<(Epochs, Option<EpochRepair>), StorageError> {
-    let found = epochs::read(disk, last)?;
+    let found = epochs::read_beside(disk, last, log)?;
     if found.is_outdated {
         // The member may have forgotten a promise to a later leader, so it is in doubt as well.
         tracing::warn!(
