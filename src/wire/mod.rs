@@ -12,6 +12,7 @@ pub mod connect;
 pub mod create_mode;
 pub mod election;
 pub mod error_code;
+pub mod handover;
 pub mod header;
 pub mod jute;
 pub mod multi;

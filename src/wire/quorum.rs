@@ -219,16 +219,7 @@ pub struct LeaderInfo {
     pub takes_signs: bool,
     /// The id of the transaction history that the leader's data belongs to. Unknown if the leader is an Apache server.
     pub history: HistoryId,
-    /// Whether the leader confirms a handover on request. A learner asks with a SYNC packet whose zxid is the version of
-    /// the new configuration. The leader returns that packet once a quorum has saved the configuration.
-    pub confirms_handover: bool,
 }
-
-/// The length of the protocol version, [`TAKES_SIGNS`] and the history id.
-const LEADER_INFO_LEN: usize = 16;
-
-/// The marker at the very end of the data if [`LeaderInfo::confirms_handover`] is true.
-const CONFIRMS_HANDOVER: &[u8] = b"zoo3";
 
 /// A marker that is appended after the protocol version if [`LeaderInfo::takes_signs`] is true.
 const TAKES_SIGNS: i32 = i32::from_be_bytes(*b"zoo1");
@@ -243,21 +234,12 @@ impl LeaderInfo {
         let protocol = reader.i32()?;
         let takes_signs = reader.i32() == Ok(TAKES_SIGNS);
         let history = if takes_signs { read_history(&mut reader) } else { HistoryId::UNKNOWN };
-        let confirms_handover = data.get(LEADER_INFO_LEN..).is_some_and(|rest| rest.ends_with(CONFIRMS_HANDOVER));
-        Ok(Self { protocol, takes_signs, history, confirms_handover })
-    }
-
-    /// Appends the marker for [`Self::confirms_handover`] to the otherwise complete data of LEADERINFO.
-    pub fn add_handover_marker(data: &[u8]) -> Bytes {
-        let mut out = data.to_vec();
-        out.resize(data.len().max(LEADER_INFO_LEN), 0);
-        out.extend_from_slice(CONFIRMS_HANDOVER);
-        out.into()
+        Ok(Self { protocol, takes_signs, history })
     }
 
     /// Encodes the data of the LEADERINFO packet that this server sends as leader.
     pub fn to_bytes(history: HistoryId) -> Bytes {
-        let mut out = Vec::with_capacity(LEADER_INFO_LEN);
+        let mut out = Vec::with_capacity(16);
         out.put_i32(PROTOCOL_VERSION);
         out.put_i32(TAKES_SIGNS);
         put_history(&mut out, history);
@@ -743,21 +725,9 @@ mod tests {
     }
 
     #[test]
-    fn the_handover_marker_leaves_the_other_fields_readable() {
-        use crate::wire::session_key::KeyUse;
-        for (key, history) in [(KeyUse::Unable, 0), (KeyUse::Unable, 5), (KeyUse::Unused, 0), (KeyUse::InUse, 5)] {
-            let older = key.add_to(PacketType::LEADERINFO, LeaderInfo::to_bytes(HistoryId(history)));
-            let (before, data) = (LeaderInfo::decode(&older).unwrap(), LeaderInfo::add_handover_marker(&older));
-            assert!(!before.confirms_handover);
-            assert_eq!(LeaderInfo::decode(&data), Ok(LeaderInfo { confirms_handover: true, ..before }));
-            assert_eq!(KeyUse::read(&QuorumPacket::with_data(PacketType::LEADERINFO, Zxid::ZERO, data)), key);
-        }
-    }
-
-    #[test]
     fn leader_info_of_apache_and_ours() {
         let ours = LeaderInfo::to_bytes(HistoryId(5));
-        let read = LeaderInfo { protocol: 0x10000, takes_signs: true, history: HistoryId(5), confirms_handover: false };
+        let read = LeaderInfo { protocol: 0x10000, takes_signs: true, history: HistoryId(5) };
         assert_eq!(LeaderInfo::decode(&ours), Ok(read));
         let unknown = LeaderInfo { history: HistoryId::UNKNOWN, ..read };
         assert_eq!(LeaderInfo::decode(&LeaderInfo::to_bytes(HistoryId::UNKNOWN)), Ok(unknown));

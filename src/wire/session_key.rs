@@ -173,7 +173,7 @@ pub enum KeyUse {
 const ABLE: &[u8] = b"key1";
 
 impl KeyUse {
-    /// Appends this `KeyUse` to the data of FOLLOWERINFO, OBSERVERINFO or LEADERINFO, after all other fields. Appends
+    /// Appends this `KeyUse` to the data of FOLLOWERINFO, OBSERVERINFO or LEADERINFO, after the fixed fields. Appends
     /// nothing for `Unable`.
     pub fn add_to(self, kind: PacketType, info: Bytes) -> Bytes {
         if self == Self::Unable {
@@ -199,7 +199,7 @@ impl KeyUse {
 }
 
 /// Maximum encoded length of `LeaderInfo` or `LearnerInfo`.
-fn info_len(kind: PacketType) -> usize {
+pub(super) fn info_len(kind: PacketType) -> usize {
     if kind == PacketType::LEADERINFO { 16 } else { 32 }
 }
 

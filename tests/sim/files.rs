@@ -70,9 +70,7 @@ impl World {
         let Some(membership) = self.ledger.configuration_of(version) else { return };
         let has_saved = |server: &usize| {
             let own = &self.servers[*server];
-            let is_saved = own.configurations.as_ref().is_some_and(|(held, _)| held.version >= version);
-            // Also count a server that is down or has just restarted: it may have crashed before it could save.
-            is_saved || own.process.is_none() || own.life > 1 && self.now < own.down_since + 5_000_000
+            own.configurations.as_ref().is_some_and(|(held, _)| held.version >= version)
         };
         let servers: Vec<usize> = (0..self.servers.len()).filter(has_saved).collect();
         if !Ledger::is_quorum(membership, servers.iter().copied()) {

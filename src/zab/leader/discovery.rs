@@ -9,6 +9,7 @@ use super::{Leader, LeaderAction, LeaderPhase, LinkId, Summary};
 use crate::ids::{Epoch, HistoryId, ServerId, Zxid};
 use crate::quorum::Membership;
 use crate::time::Instant;
+use crate::wire::handover;
 use crate::wire::jute::Reader;
 use crate::wire::quorum::{LeaderInfo, LearnerInfo, PROTOCOL_VERSION, PacketType, QuorumPacket};
 use crate::zab::{EPOCH_MAX, History, Strangers};
@@ -43,6 +44,7 @@ impl Leader {
         }
         let link = self.links.get_mut(&id).expect("packet() checked that the link exists");
         (link.server, link.observer, link.stage, link.accepted) = (server, observer, Handshake::AwaitEpoch, accepted);
+        link.reports_saved = handover::has_marker(packet);
         if info.ends_in_steps {
             self.ending_in_steps.insert(server);
         } else {
@@ -156,7 +158,7 @@ impl Leader {
 
     fn say_epoch(&mut self, now: Instant, id: LinkId) {
         let info = self.options.key.add_to(PacketType::LEADERINFO, LeaderInfo::to_bytes(self.options.history));
-        let info = LeaderInfo::add_handover_marker(&info);
+        let info = handover::add_marker(PacketType::LEADERINFO, &info);
         self.send(id, QuorumPacket::with_data(PacketType::LEADERINFO, self.start_of_epoch(), info));
         let deadline = now + self.options.settings.init_timeout();
         if let Some(link) = self.links.get_mut(&id) {

@@ -51,6 +51,8 @@ pub(super) struct Link {
     /// Whether the learner has acknowledged UPTODATE. With that ACK, the learner confirms that its history contains
     /// every write that it has ever acknowledged.
     pub(super) is_proven: bool,
+    /// Whether the learner reports that it has saved the configuration of a handover. See [`crate::wire::handover`].
+    pub(super) reports_saved: bool,
     /// Whether the learner supports session password keys and has one in use, as reported in its handshake.
     pub(super) key: KeyUse,
     /// The learner's first packet, if the leader has postponed processing it. The leader postpones it for a learner
@@ -106,6 +108,7 @@ impl Link {
             server: ServerId(-1),
             observer: false,
             is_proven: false,
+            reports_saved: false,
             key: KeyUse::Unable,
             held: None,
             accepted: Epoch(0),

@@ -390,7 +390,7 @@ impl Leader {
 
     /// Tells the leader that the connection to a learner has closed.
     pub fn link_closed(&mut self, link: LinkId) {
-        self.note_saved_by(link);
+        self.learner_left(link);
         self.forget_link(link);
     }
 

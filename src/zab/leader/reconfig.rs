@@ -13,9 +13,9 @@ use crate::wire::quorum::{PacketType, QuorumPacket};
 
 /// Tracks a newly activated configuration until a quorum has saved it.
 ///
-/// The leader treats a member's ping response or disconnect as proof that the member has saved the configuration. This
-/// works because a member that learns of the activation saves the configuration first. Only then does it answer the
-/// next ping or disconnect to follow another leader.
+/// The leader treats a member's ping response as proof that the member has saved the configuration. This works because
+/// a member that learns of the activation saves the configuration before it answers the next ping. If the configuration
+/// ends the term, there are two more proofs: see [`Leader::confirm_handover_to`] and [`Leader::learner_left`].
 #[derive(Debug)]
 pub(super) struct Unsaved {
     /// The first ping round after the configuration was activated. Once a quorum has answered this round, that quorum
@@ -24,7 +24,7 @@ pub(super) struct Unsaved {
     /// Whether the configuration ends this term, because it names another leader or gives this leader a new address.
     /// Only then do learners have a reason to disconnect.
     ends_term: bool,
-    /// If `ends_term` is set: the servers that have disconnected or asked for a confirmation since the activation.
+    /// If `ends_term` is set: the servers that have proven without a ping that they have saved the configuration.
     saved: BTreeSet<ServerId>,
     /// The links that wait for the confirmation. See [`Leader::confirm_handover_to`].
     askers: BTreeSet<LinkId>,
@@ -163,12 +163,20 @@ impl Leader {
         }
     }
 
-    /// Notes that the learner on link `id` has saved the configuration that ends this term. The leader also assumes this
-    /// of a learner that disconnects, because a learner saves the configuration before it leaves.
+    /// Handles a learner that disconnects after a configuration has ended this term. Apache's servers and earlier
+    /// releases of this server do not report that they have saved that configuration. They save it and then disconnect,
+    /// so the leader takes the disconnect as their report.
     ///
-    /// The assumption is wrong if the learner crashed before it saved the configuration. In the worst case, the members
-    /// of the new configuration can then start only if a member of the previous one is running too.
-    pub(super) fn note_saved_by(&mut self, id: LinkId) {
+    /// That is wrong if the learner crashed before it saved the configuration. In the worst case, the members of the new
+    /// configuration can then start only if a member of the previous one is running too.
+    pub(super) fn learner_left(&mut self, id: LinkId) {
+        if self.links.get(&id).is_some_and(|link| !link.reports_saved) {
+            self.note_saved_by(id);
+        }
+    }
+
+    /// Notes that the learner on link `id` has saved the configuration that ends this term.
+    fn note_saved_by(&mut self, id: LinkId) {
         let Some(link) = self.links.get(&id).filter(|link| link.has_joined()) else { return };
         let Some(unsaved) = self.unsaved.as_mut().filter(|unsaved| unsaved.ends_term) else { return };
         unsaved.saved.insert(link.server);
@@ -176,8 +184,7 @@ impl Leader {
     }
 
     /// Tells the learner on link `id` once a quorum has saved the configuration that ends this leader's term. A learner
-    /// asks for this if its client waits for the response to the `reconfig`. It asks only after it has saved the
-    /// configuration itself.
+    /// asks for this after it has saved the configuration itself. See [`crate::wire::handover`].
     pub(super) fn confirm_handover_to(&mut self, id: LinkId) {
         match &mut self.unsaved {
             _ if self.retires_at_tick.is_none() => {}
@@ -227,11 +234,17 @@ impl Leader {
         best.map_or(my_id, |link| link.server)
     }
 
-    /// Completes a handover to a new leader: this leader steps down once all its learners have disconnected. Each
-    /// learner disconnects when it learns of the new leader.
+    /// Completes a handover to a new leader: this leader steps down once all its learners have disconnected. It also
+    /// steps down if too few learners are left to confirm the handover, so that those learners stop waiting.
     pub(super) fn retire_if_alone(&mut self) {
         let is_alone = || self.links.values().all(|link| link.stage < Handshake::Serving);
-        if self.retires_at_tick.is_some() && self.phase != LeaderPhase::Dead && is_alone() {
+        let is_hopeless = |unsaved: &Unsaved| {
+            let present = self.links.values().filter(|link| link.has_joined()).map(|link| link.server);
+            let possible: BTreeSet<_> = present.chain(unsaved.saved.iter().copied()).collect();
+            !self.options.membership.contains_quorum(possible)
+        };
+        let is_over = || is_alone() || self.unsaved.as_ref().is_some_and(is_hopeless);
+        if self.retires_at_tick.is_some() && self.phase != LeaderPhase::Dead && is_over() {
             self.step_down("the ensemble was reconfigured: another server leads".to_owned());
         }
     }

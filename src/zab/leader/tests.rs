@@ -44,7 +44,7 @@ fn info(kind: PacketType, server: i64, accepted: u32) -> QuorumPacket {
 }
 
 fn leader_info(history: HistoryId) -> Bytes {
-    LeaderInfo::add_handover_marker(&LeaderInfo::to_bytes(history))
+    crate::wire::handover::add_marker(PacketType::LEADERINFO, &LeaderInfo::to_bytes(history))
 }
 
 fn follower_info(server: i64, accepted: u32) -> QuorumPacket {

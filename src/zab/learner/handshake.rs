@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::{Learner, LearnerAction, LearnerPhase, Refusal};
 use crate::ids::{Epoch, HistoryId, Zxid};
 use crate::time::Instant;
+use crate::wire::handover;
 use crate::wire::quorum::{LeaderInfo, LearnerInfo, PROTOCOL_VERSION, PacketType, QuorumPacket};
 use crate::wire::session_key::KeyUse;
 use crate::zab::EPOCH_MAX;
@@ -23,7 +24,7 @@ impl Learner {
         self.phase = LearnerPhase::AwaitLeaderInfo;
         let kind = if self.observer { PacketType::OBSERVERINFO } else { PacketType::FOLLOWERINFO };
         let info = LearnerInfo::to_bytes(self.options.my_id, self.options.membership.version, self.told_history());
-        let info = self.options.key.add_to(kind, info);
+        let info = handover::add_marker(kind, &self.options.key.add_to(kind, info));
         self.send(QuorumPacket::with_data(kind, Zxid::new(self.accepted, 0), info));
     }
 
@@ -54,7 +55,7 @@ impl Learner {
             return Err(Refusal::protocol(why.to_owned()));
         }
         self.gives_signs = info.takes_signs;
-        self.leader_confirms_handover = info.confirms_handover;
+        self.leader_confirms_handover = handover::has_marker(packet);
         let epoch = packet.zxid.epoch();
         if packet.zxid < Zxid::ZERO || epoch < self.accepted {
             let why = format!("the leader's epoch {:#x} is below the accepted {:#x}", epoch.0, self.accepted.0);

@@ -210,7 +210,7 @@ pub struct Learner {
     /// next field, `sign_given`, is the time of the last ping.
     gives_signs: bool,
     sign_given: Instant,
-    /// See [`crate::wire::quorum::LeaderInfo::confirms_handover`].
+    /// See [`crate::wire::handover`].
     leader_confirms_handover: bool,
     /// The zxid at which synchronization began. This server already has all records up to it.
     base: Zxid,

@@ -124,7 +124,7 @@ fn registration_carries_the_server_id_and_accepted_epoch() {
         let info = QuorumPacket::with_data(
             kind,
             zxid(4, 0),
-            Bytes::from_static(b"\0\0\0\0\0\0\0\x02\0\x01\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0zoo2"),
+            Bytes::from_static(b"\0\0\0\0\0\0\0\x02\0\x01\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0zoo2zoo3"),
         );
         assert_eq!(actions(&mut learner), [LearnerAction::Send(info)]);
     }

@@ -28,7 +28,7 @@ pub(super) struct Reconfiguration {
 /// The wait for the confirmation of a configuration that changes the leader.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Handover {
-    /// No response waits for such a confirmation.
+    /// This server does not wait for such a confirmation.
     #[default]
     None,
     /// This server asks the leader as soon as it has saved the configuration itself.
@@ -71,12 +71,12 @@ impl Reconfiguration {
 
     /// Like `begin_quorum_wait`, for a configuration that changes the leader. The old leader answers no more `sync`
     /// requests, so this server asks it for a confirmation of the handover. That confirmation also covers the earlier
-    /// configurations.
+    /// configurations. Every learner asks, even if none of its clients waits, because the leader counts these requests.
     ///
-    /// If the leader cannot confirm a handover, the response waits only until this server has saved the configuration.
+    /// If the leader cannot confirm a handover, a response waits only until this server has saved the configuration.
     pub(super) fn begin_handover_wait(&mut self, zab: &mut Learner, cx: &Context<'_>) {
-        let is_awaited = self.requested_by.take().is_some() || self.unconfirmed > 0;
-        if is_awaited && zab.can_ask_about_handover() {
+        self.requested_by = None;
+        if zab.can_ask_about_handover() {
             (self.unconfirmed, self.handover) = (0, Handover::Saving);
             self.ask_if_saved(zab, cx);
         }

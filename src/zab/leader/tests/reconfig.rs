@@ -340,6 +340,20 @@ fn a_disconnect_counts_as_saved_only_if_the_configuration_ends_the_term() {
     }
 }
 
+/// Seed 724560 of the simulator: a learner may disconnect because it has failed to save the configuration.
+#[test]
+fn the_disconnect_of_a_learner_that_reports_its_saves_proves_nothing() {
+    let mut leader = leading();
+    leader.links.values_mut().for_each(|link| link.reports_saved = true);
+    reconfigure(&mut leader, "server.2=b:1:2\nserver.3=c:1:2", 1);
+    all_acknowledge(&mut leader, &[A, B], 1);
+    feed(&mut leader, A, packet(PacketType::SYNC, zxid(5, 1)));
+    leader.link_closed(B);
+    let caused = actions(&mut leader);
+    assert!(steps_down(&caused, "another server leads") && !caused.contains(&LeaderAction::Saved), "{caused:?}");
+    assert_eq!(kinds(&caused, A), []);
+}
+
 #[test]
 fn a_leader_without_reconfig_enabled_accepts_a_version_unless_a_reconfiguration_made_it() {
     for (version, is_accepted) in [(zxid(1, 0), true), (zxid(1, 1), false)] {
