@@ -16,6 +16,7 @@ Partitions need network namespaces (root). Without them, the test prints a warni
 """
 
 import os
+import shutil
 import socket
 import struct
 import subprocess
@@ -364,6 +365,46 @@ def restored_log(ensemble, load):
     load.go_on()
 
 
+# The path is relative to each member's own folder.
+@case(config={"dataLogDir": "log"}, load={"leave": 0.0})
+def restored_data_dir(ensemble, load):
+    """A member whose dataDir is a copy from an earlier epoch than its dataLogDir rejoins, and loses no write"""
+    if any(member.kind != "zoo" for member in ensemble.members.values()):
+        raise Skip("only our server starts with an older copy of its dataDir")
+    # Killing the leader starts a new epoch. Without writes in flight, it rejoins without a snapshot and keeps its log.
+    load.hold()
+    restored = ensemble.leader()
+    # A snapshot proves that both folders belong to the same member.
+    client = compare.connect(ensemble[restored])
+    write_until_snapshot(ensemble, client, restored)
+    client.end()
+    ensemble.wait_settled()
+    ensemble.kill(restored)
+    folder = ensemble[restored].data_folder
+    backup = shutil.copytree(folder, f"{folder}-backup")
+    leader = ensemble.wait_leader(but=[restored, None])
+    ensemble.start([restored])
+    load.go_on()
+    # With only two members running, both must log the write.
+    ensemble.kill(*others(ensemble, restored, leader))
+    client = compare.connect(ensemble[leader])
+    if error := client.create("/acknowledged")[0]:
+        raise Wrong(f"creating /acknowledged: error {error}")
+    client.end()
+    ensemble.kill(restored, leader)
+    ensemble.note(f"restore the dataDir of server {restored}")
+    shutil.rmtree(folder)
+    os.rename(backup, folder)
+    known = ensemble[restored].log_length()
+    back(ensemble, load, *ensemble.ids)
+    if "dataDir is an older copy than dataLogDir" not in ensemble[restored].log(known):
+        raise Wrong(f"{restored} did not notice that its dataDir is an older copy")
+    client = compare.connect(ensemble[restored])
+    if not client.exists("/acknowledged"):
+        raise Wrong(f"{restored} has lost an acknowledged write")
+    client.end()
+
+
 def log_files(member):
     return list(Path(member.data_folder).glob("*/log.*"))
 
@@ -600,6 +641,28 @@ def leader_moves(ensemble, load):
     for member in ensemble.members.values():
         if member.kind == "zoo" and "is ahead of the leader" in member.log():
             raise Wrong(f"{member.name} was chosen as leader, although a member that it needs was ahead of it")
+
+
+@case(config=reconfig.CONFIG, load={"leave": 0.0})
+def leader_removed(ensemble, load):
+    """A reconfig that removes the leader is answered, through the leader and through a follower"""
+    if any(member.kind != "zoo" for member in ensemble.members.values()):
+        raise Skip("an Apache server may close the connection before it answers")
+    # The response races with the role change that closes the connection, so one attempt is not enough.
+    for role in ("leader", "follower") * 2:
+        leader = ensemble.leader()
+        through = leader if role == "leader" else load_choice(load, others(ensemble, leader))
+        ensemble.note(f"reconfig through {through}: leaving {leader}")
+        try:
+            error, text = reconfig.ask(ensemble, through, leaving=str(leader))
+        except Gone as reason:
+            raise Wrong(f"the {role} did not answer the reconfig that removes the leader: {reason}") from None
+        if error or f"server.{leader}=" in text:
+            raise Wrong(f"removing {leader} through the {role}: error {error}, configuration {text!r}")
+        ensemble.wait_leader(but=[leader, None])
+        reconfig.reconfig(ensemble, {leader: "participant"})
+        ensemble.wait_settled()
+    load.progress()
 
 
 # --- partitions ----------------------------------------------------------------------------------------

@@ -5,10 +5,12 @@ servers, including a server with itself, a session is opened on the first and re
 
 - move: the first connection gets no more responses;
 - close: the second ends the session, and the first is closed; or the first does, and the second is closed;
-- expire: the second goes silent and the first keeps pinging, but the session still expires.
+- expire: the second goes silent and the first keeps pinging, but the session still expires;
+- xids: the client restarts its xids while writes are in flight, and still gets the response to its own request. This
+  case runs only if the second server is ours.
 
 Apache's followers keep a connection that the session has left, and Apache's leader counts its pings. So if an Apache
-server is involved, the test checks only that the end of the session reaches the client.
+server is involved, the first three cases check only that the end of the session reaches the client.
 
     tests/py ensemble.handles [zoo,zoo,zoo ...]        the kinds of the servers; the last of four observes
 """
@@ -18,9 +20,9 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.lib.client import Client, Gone
+from tests.lib.client import NODE_EXISTS, Client, Gone
 from tests.lib.ensemble import Ensemble
-from tests.lib.frames import Op
+from tests.lib.frames import CLOSED, OPEN, Op, create_body, frame, request, set_data_body
 from tests.lib.servers import Server
 
 SESSION_MS = 2000
@@ -29,6 +31,9 @@ LIVES_MS = 20_000
 PATIENCE_SECONDS = 8.0
 # Pairs that are tested concurrently. They mostly wait for sessions to expire.
 TOGETHER = 4
+# The new request must overtake the commit of an old write. Many writes and several attempts make that likely.
+WRITES_IN_FLIGHT = 200
+RECONNECTS = 5
 
 
 def until(condition, seconds=PATIENCE_SECONDS):
@@ -129,6 +134,37 @@ def check(first, second, watcher, ours):
     return wrong
 
 
+def create_after_reconnect(first, second):
+    """Leaves writes in flight on `first`, and creates an existing znode on `second`. Like kazoo, the client starts the
+    new connection with xid 1. Returns the error code, or None if the server closes the connection."""
+    older = Client(first.host, first.port, timeout_ms=LIVES_MS, answer_seconds=PATIENCE_SECONDS)
+    _, path = older.create(f"/taken-{next(Pair.numbers)}", flags=1)
+    # With zxid 0, a server that lags accepts the session at once.
+    ticket = older.ticket() | {"next_xid": 1, "last_zxid": 0}
+    # All writes have xid 1, so the server could mistake any of their transactions for the new request's.
+    older.socket.send(frame(request(1, Op.SET_DATA, set_data_body(path, b"", -1))) * WRITES_IN_FLIGHT)
+    newer = Client(second.host, second.port, answer_seconds=PATIENCE_SECONDS, **ticket)
+    try:
+        return newer.ask(Op.CREATE, create_body(path, b"", OPEN, 1))[1]
+    except Gone as reason:
+        assert str(reason) == CLOSED, f"{second.name} does not answer the first write of a resumed session"
+        return None
+    finally:
+        newer.end()
+        older.drop()
+
+
+def check_restarted_xids(first, second):
+    """Describes what is wrong."""
+    # The leader may reject an old write with "session moved" after the learner's `sync`. The learner then closes the
+    # new connection. That is safe, because the client treats the outcome as unknown.
+    attempts = (create_after_reconnect(first, second) for _ in range(10 * RECONNECTS))
+    errors = list(itertools.islice((error for error in attempts if error is not None), RECONNECTS))
+    if errors != [NODE_EXISTS] * RECONNECTS:
+        return [f"after the xids restart, {RECONNECTS} creates of an existing znode return {errors}"]
+    return []
+
+
 def judge(servers, leader, name):
     """Checks all pairs of these servers."""
     def wrong_with(pair):
@@ -136,6 +172,8 @@ def judge(servers, leader, name):
         watcher = Client(leader.host, leader.port, timeout_ms=60_000, answer_seconds=PATIENCE_SECONDS)
         wrong = check(first, second, watcher, "zoo" == first.kind == leader.kind)
         watcher.end()
+        if second.kind == "zoo":
+            wrong += check_restarted_xids(first, second)
         return wrong
 
     pairs = list(itertools.product(servers, repeat=2))
@@ -153,7 +191,7 @@ def main():
         with Server("zoo", {"tickTime": 500, "minSessionTimeout": 1000, "zoo.shards": 3, "maxClientCnxns": 0}) as server:
             # Connections are assigned to the shards round-robin.
             failures += judge([server] * 3, server, "standalone, 3 shards")
-    for kinds in sys.argv[1:] or ["zoo,zoo,zoo,zoo", "zoo,apache,zoo"]:
+    for kinds in sys.argv[1:] or ["zoo,zoo,zoo,zoo", "zoo,apache,zoo", "zoo,zoo,apache"]:
         kinds = kinds.split(",")
         with Ensemble(kinds, observers={4} if len(kinds) == 4 else ()) as ensemble:
             ensemble.start()

@@ -10,7 +10,7 @@ import time
 from tests import ROOT
 from tests.faults.common import Bystander, Client, Op, case, frame, new_server, path_watch, request, set_data_body, wait_for
 from tests.lib.ensemble import Ensemble
-from tests.lib.frames import i32, string
+from tests.lib.frames import OPEN, create_body, i32, multi_body, string
 from tests.lib.servers import free_port
 
 BIG = 1_000_000             # near the default jute.maxbuffer
@@ -182,6 +182,40 @@ def watcher_that_does_not_read():
         assert writer.ping() == 0 and writer.get(long_path) is not None
         server.check_healthy()
         print(f"FIGURE watcher that does not read: {told} events of 200 KB ({told * 0.2:.0f} MB), {grown:.0f} MB at most, then closed")
+
+
+@case
+def frozen_watcher():
+    """A frozen client loses its session and its lock, although the kernel keeps accepting its watch events."""
+    with new_server(CONFIG) as server:
+        server.start()
+        writer = Client(server)
+        # Many events for many watchers make the server send them from a separate task, as it does for slow readers.
+        paths = [f"/service-instance-{number:030}" for number in range(400)]
+        creates = multi_body([(Op.CREATE, create_body(path, b"", OPEN, 0)) for path in paths])
+        assert writer.ask(Op.MULTI, creates)[1] == 0
+        changes = multi_body([(Op.SET_DATA, set_data_body(path, b"", -1)) for path in paths])
+        watchers = [Client(server) for _ in range(40)]
+        for watcher in watchers:
+            assert watcher.ask(Op.ADD_WATCH, string("/") + i32(1))[1] == 0
+        frozen = Client(server, timeout=2000)
+        assert frozen.create("/lock", flags=1) == 0
+        assert frozen.ask(Op.ADD_WATCH, string("/") + i32(1))[1] == 0
+        # This silent session has no watch and a much longer timeout. It serves as the deadline, on the server's clock.
+        control = Client(server, timeout=10_000)
+        assert control.create("/control", flags=1) == 0
+
+        def is_released():
+            assert writer.ask(Op.MULTI, changes)[1] == 0
+            is_overdue = not writer.exists("/control")
+            is_held = writer.exists("/lock")
+            assert not (is_overdue and is_held), "the frozen session of 2 s has outlived a silent session of 10 s"
+            return not is_held
+
+        # Faster changes would fill the socket buffers, which ends the session in any case.
+        wait_for("the frozen client loses its lock", is_released, every=0.5)
+        assert is_gone(server, frozen)
+        server.check_healthy()
 
 
 @contextlib.contextmanager

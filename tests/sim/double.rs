@@ -143,10 +143,6 @@ impl World {
                 own.client = own.random.index(self.clients.len());
                 self.double_connects(double);
             }
-            Link::Open(_) if own.pending.iter().any(|(.., write)| write.is_some()) && own.random.one_in(4) => {
-                self.double_hangs_up(double);
-                self.double_connects(double);
-            }
             Link::Connecting(_, since) if now > since + 1_000_000 => self.double_hangs_up(double),
             Link::Open(_) if !is_silent && own.random.one_in(400) => self.double_hangs_up(double),
             Link::Open(_) if !is_silent && own.random.one_in(200) => {
@@ -168,6 +164,17 @@ impl World {
             _ => {}
         }
         self.at(delay, Due::Double { double });
+    }
+
+    /// Sends a write as the first request of a connection. Usually the double then reconnects without waiting for the
+    /// response.
+    fn double_writes_at_once(&mut self, double: usize, stream: StreamId) {
+        let frame = self.doubles[double].request(OpCode::DELETE);
+        self.send(stream, 0, frame);
+        if !self.doubles[double].random.one_in(3) {
+            self.double_hangs_up(double);
+            self.double_connects(double);
+        }
     }
 
     /// Whether the client has taken its session back while the double's connection is still open.
@@ -241,7 +248,9 @@ impl World {
             if own.stream() != Some(stream) {
                 return;
             }
+            let is_handshake = matches!(own.link, Link::Connecting(..));
             match own.received(frame, |session| !self.ledger.model.is_over(session)) {
+                Ok(true) if is_handshake && own.writes && !own.is_retired => self.double_writes_at_once(double, stream),
                 Ok(true) => {}
                 Ok(false) => self.double_hangs_up(double),
                 Err(violation) => {

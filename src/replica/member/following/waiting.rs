@@ -10,6 +10,9 @@
 //! transaction from an earlier connection could then look like the answer to a new request. A *fence* prevents this: it
 //! is a `sync` that the learner sends before the first write of a resumed session. The leader answers the fence after
 //! all earlier transactions and before that write. Until then, no transaction answers a request of the session.
+//!
+//! An old request can still reach the leader later, through the session's previous server. The leader rejects it with
+//! SESSION_MOVED. If that error matches a new request, the learner closes the connection without a response.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -90,12 +93,11 @@ impl Waiting {
 
     /// Whether the transaction with this header answers this request.
     fn is_answered_by(&self, header: &TxnHeader) -> bool {
-        // The servers also create and close sessions on their own. Those transactions have cxid 0, which a client may
-        // use too.
-        let is_about_session = |op| matches!(op, OpCode::CREATE_SESSION | OpCode::CLOSE_SESSION);
-        let is_same_kind = header.op == self.op
-            || header.op == OpCode::ERROR
-            || !is_about_session(header.op) && !is_about_session(self.op);
+        // These kinds can have the right cxid by accident. The servers create and close sessions on their own, with
+        // cxid 0. An empty multi succeeds even if it comes from a connection that the session has left.
+        let must_match = |op| matches!(op, OpCode::CREATE_SESSION | OpCode::CLOSE_SESSION | OpCode::MULTI);
+        let is_same_kind =
+            header.op == self.op || header.op == OpCode::ERROR || !must_match(header.op) && !must_match(self.op);
         self.answer.is_none() && self.op != OpCode::SYNC && self.xid.0 == header.cxid && is_same_kind
     }
 
@@ -315,6 +317,7 @@ mod tests {
             (OpCode::CREATE, OpCode::CREATE_SESSION),
             (OpCode::DELETE, OpCode::CLOSE_SESSION),
             (OpCode::CLOSE_SESSION, OpCode::MULTI),
+            (OpCode::CREATE, OpCode::MULTI),
         ] {
             let mut lines = WaitingLines::default();
             lines.push(SESSION, waiting(0, request));
