@@ -86,7 +86,7 @@ impl Forwarding {
                     };
                     self.waiting.push_sync(write.session, waiting, path.map(|path| path.into_owned()));
                 } else {
-                    if self.waiting.push_fence_if_needed(write.session) {
+                    while self.waiting.push_fence_if_needed(write.session) {
                         request_sync(zab, write.session);
                     }
                     self.waiting.push(write.session, waiting);

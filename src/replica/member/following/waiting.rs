@@ -11,6 +11,9 @@
 //! is a `sync` that the learner sends before the first write of a resumed session. The leader answers the fence after
 //! all earlier transactions and before that write. Until then, no transaction answers a request of the session.
 //!
+//! A learner also sends a fence before the very first write that it forwards. Local sessions survive a reconnect to the
+//! leader, so they may have transactions in flight that the new queues do not know.
+//!
 //! An old request can still reach the leader later, through the session's previous server. The leader rejects it with
 //! SESSION_MOVED. If that error matches a new request, the learner closes the connection without a response.
 
@@ -150,6 +153,8 @@ enum Sync {
     Client { session: SessionId, connection: ConnectionId, xid: Xid, path: Option<String> },
     /// A fence before the first write on this connection. See the module documentation.
     Fence { session: SessionId, connection: ConnectionId },
+    /// The fence before this learner's first write.
+    FirstFence,
     /// A request of this server that belongs to no client.
     Own,
 }
@@ -169,6 +174,15 @@ struct Resumed {
     has_fence: bool,
 }
 
+/// The state of [`Sync::FirstFence`].
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum FirstFence {
+    #[default]
+    Unsent,
+    Sent,
+    Answered,
+}
+
 /// The unanswered client requests, in one queue per session.
 #[derive(Default)]
 pub(super) struct WaitingLines {
@@ -178,6 +192,7 @@ pub(super) struct WaitingLines {
     newest: HashMap<SessionId, Resumed, FixedState>,
     /// The `sync` requests that the leader has not answered yet, in the order in which they were sent.
     syncs: VecDeque<Sync>,
+    first_fence: FirstFence,
 }
 
 impl WaitingLines {
@@ -197,10 +212,15 @@ impl WaitingLines {
         self.syncs.push_back(Sync::Own);
     }
 
-    /// Queues a fence if the session was resumed and has none yet. Call this before queuing a write. If it returns true,
-    /// the caller must send the leader a `sync` before that write.
+    /// Queues a fence if the session's next write still lacks one. Call this before queuing a write, until it returns
+    /// false. For each true result, the caller must send the leader a `sync` before that write.
     #[must_use]
     pub(super) fn push_fence_if_needed(&mut self, session: SessionId) -> bool {
+        if self.first_fence == FirstFence::Unsent {
+            self.first_fence = FirstFence::Sent;
+            self.syncs.push_back(Sync::FirstFence);
+            return true;
+        }
         let Some(resumed) = self.newest.get_mut(&session).filter(|resumed| !resumed.has_fence) else { return false };
         resumed.has_fence = true;
         let connection = resumed.connection;
@@ -219,8 +239,8 @@ impl WaitingLines {
         self.newest.get(&session).is_some_and(|newest| newest.connection != connection)
     }
 
-    /// Completes the oldest `sync`. All transactions up to `zxid` must already be applied. Returns `None` if the request
-    /// was dropped meanwhile.
+    /// Completes the oldest `sync`. All transactions up to `zxid` must already be applied. Returns `None` if that
+    /// makes no response ready.
     pub(super) fn sync_done(&mut self, zxid: Zxid) -> Option<SyncDone> {
         // The leader answers in order, so the answer belongs to the connection's first unanswered `sync`.
         let is_open_sync = |waiting: &Waiting, connection| {
@@ -228,6 +248,10 @@ impl WaitingLines {
         };
         match self.syncs.pop_front()? {
             Sync::Own => Some(SyncDone::Own),
+            Sync::FirstFence => {
+                self.first_fence = FirstFence::Answered;
+                None
+            }
             Sync::Fence { session, connection } => {
                 let line = self.lines.get_mut(&session)?;
                 // The write behind the fence is still in the queue, so the queue does not become empty.
@@ -246,7 +270,9 @@ impl WaitingLines {
 
     /// Returns the request that the transaction with this header answers. Only a session's oldest request qualifies.
     pub(super) fn front(&self, header: &TxnHeader) -> Option<&Waiting> {
-        self.lines.get(&header.session)?.front().filter(|front| front.is_answered_by(header))
+        let front = self.lines.get(&header.session)?.front().filter(|front| front.is_answered_by(header))?;
+        // A new session has no earlier transactions, so its handshake needs no fence.
+        (self.first_fence != FirstFence::Sent || front.op == OpCode::CREATE_SESSION).then_some(front)
     }
 
     /// Removes and returns the request that [`Self::front`] finds.

@@ -17,6 +17,20 @@ impl World {
         world
     }
 
+    fn with_local_sessions(role: &str) -> Self {
+        let mut world = Self::with(role, pipeline::Options::default());
+        for (id, replica) in &mut world.servers {
+            let server_id = ServerId(*id);
+            replica.core_mut().pipeline_mut().join(pipeline::MemberOptions {
+                server_id,
+                local_sessions: true,
+                local_sessions_upgrading: false,
+            });
+        }
+        world.run(5_000);
+        world
+    }
+
     /// Resumes a session on this server, over the connection [`SECOND`].
     pub(super) fn come(&mut self, id: i64, session: SessionId) {
         let connect = Connect { session, password: Some(password(session)), ..Connect::new_session(SECOND, 30_000) };
@@ -105,6 +119,28 @@ fn a_transaction_from_an_earlier_connection_does_not_answer_a_new_request() {
     }
 }
 
+/// A local session survives when its learner reconnects to the leader, but the learner forgets its forwarded requests.
+#[test]
+fn a_transaction_from_before_a_reconnect_to_the_leader_does_not_answer_a_new_request() {
+    let mut world = World::with_local_sessions("observer");
+    let session = world.open_session(1);
+    world.create(1, session, 1, "/taken");
+    world.room(2, 0, false);
+    let (body, item) = creation(session, 2, "/old", b"");
+    assert_eq!(world.ask(1, item, body), []);
+    let (dial, _, link) = world.links.remove(&1).unwrap();
+    world.events.extend([(1, Event::LeaderLost(dial)), (3, Event::LinkClosed(link))]);
+    world.run(2_000);
+    world.come(1, session);
+    let (body, _) = creation(session, 2, "/taken", b"");
+    let write = Write::alone(SECOND, session, 2, OpCode::CREATE, &body);
+    assert_eq!(world.ask(1, ShardItem::Write(write), body), []);
+    world.room(2, u64::MAX, false);
+    world.run(200);
+    let [(ReplyKind::Answer(frame), frames)] = &world.answers(1)[..] else { panic!("no single response") };
+    assert_eq!(frames[frame.clone()][16..20], ErrorCode::NODE_EXISTS.0.to_be_bytes());
+}
+
 #[test]
 fn closing_a_session_through_its_old_server_closes_its_current_connection() {
     for role in ["participant", "observer"] {
@@ -172,16 +208,7 @@ fn an_old_connection_does_not_keep_a_moved_session_alive() {
 /// requests.
 #[test]
 fn a_closed_local_session_still_receives_responses_to_earlier_requests() {
-    let mut world = World::with("participant", pipeline::Options::default());
-    for (id, replica) in &mut world.servers {
-        let server_id = ServerId(*id);
-        replica.core_mut().pipeline_mut().join(pipeline::MemberOptions {
-            server_id,
-            local_sessions: true,
-            local_sessions_upgrading: false,
-        });
-    }
-    world.run(5_000);
+    let mut world = World::with_local_sessions("participant");
     let session = world.open_session(2);
     assert!(world.servers[&3].core().pipeline().sessions().is_empty(), "the session is local");
     let (bodies, create) = creation(session, 1, "/a", b"data");
