@@ -166,6 +166,13 @@ impl Pipeline {
         }
     }
 
+    /// Keeps a session alive for a client that waits to resume it. Does nothing if the password is wrong.
+    pub fn touch_resuming(&mut self, session: SessionId, password: &[u8], now: Instant) {
+        if self.is_password_of(session, password) && !self.sessions.touch(session, now) {
+            self.local.touch(session, now);
+        }
+    }
+
     /// On a learner: returns the owner of a global session, as far as this server knows. The owner is the client
     /// connection that most recently used the session on this server.
     pub fn owner_here(&self, session: SessionId) -> Option<Owner> {

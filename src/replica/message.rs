@@ -52,6 +52,14 @@ pub enum ShardItem {
         /// The time of the activity.
         at: Instant,
     },
+    /// A client still waits for the response to the handshake that resumes its session. That response waits for earlier
+    /// writes, and the client sends no pings meanwhile. So this keeps the session alive, if the password is right.
+    Resuming {
+        /// The session that the client asked for.
+        session: SessionId,
+        /// The password that the client sent.
+        password: Password,
+    },
     /// A query that needs data from every shard and the replica, for a four-letter command.
     Ask(Ask),
     /// The data that this shard reports in reply to an `Ask` query.

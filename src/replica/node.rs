@@ -116,6 +116,10 @@ impl Replica {
                     Mode::Standalone(standalone) => standalone.touch(&mut self.core, connection, session, at),
                     Mode::Member(member) => member.touch(&mut self.core, connection, session, at),
                 },
+                ShardItem::Resuming { session, password } => {
+                    let now = self.core.now().instant;
+                    self.core.pipeline_mut().touch_resuming(session, &password, now);
+                }
                 ShardItem::Ask(ask) => self.queries.start(&mut self.core, ask),
                 ShardItem::Told(ask, part) => self.handle_told(ask, part),
             }

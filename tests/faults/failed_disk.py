@@ -1,11 +1,12 @@
 """When a write or sync fails, the server logs the error and exits. Acknowledged writes are recovered on restart."""
 
+import contextlib
 import os
 import signal
 
 from tests.faults import common
 from tests.faults.common import OPEN, SYSTEM_ERROR, Client, Gone, Op, case, create_body, new_server, say_no_panic, wait_for
-from tests.lib.frames import SILENT
+from tests.lib.frames import SILENT, string
 
 WINDOW = 32          # requests in flight
 REQUESTS_MAX = 20_000
@@ -170,4 +171,27 @@ def hanging_disk_is_seen():
         assert client.take()[1] == 0, "it was written after all"
         wait_for("the next write", lambda: client.create("/later") == 0)
         assert slow_operations() == before + 1, "the operation is counted once"
+        server.check_healthy()
+
+
+@case
+def session_survives_a_reconnect_during_a_hang():
+    """A client that reconnects while the disk hangs keeps its lock, although the hang outlasts its session timeout."""
+    config = {"fsync.warningthresholdms": 800, "tickTime": 200, "maxSessionTimeout": 2000}
+    with new_server(config, environment={"ZOO_FAULT": "hang:40"}) as server:
+        server.start()
+        holder, writer = Client(server), Client(server)
+        assert holder.create("/lock", flags=1) == 0
+
+        def is_hanging():
+            assert holder.exists("/lock")
+            writer.push(Op.CREATE, create_body("/n", b"", OPEN, 2))
+            with contextlib.suppress(Gone):
+                writer.take(0.3)
+            return "a disk operation has not finished" in server.log()
+
+        wait_for("a write reaches the hanging disk", is_hanging, every=0)
+        # The response to this handshake waits for the disk.
+        resumed = Client(server, session=holder.session, password=holder.password)
+        assert not resumed.refused and resumed.ask(Op.SYNC, string("/"))[1] == 0 and resumed.exists("/lock")
         server.check_healthy()

@@ -111,6 +111,22 @@ fn an_active_session_stays_alive_while_writes_wait_for_the_log() {
 /// If a connection is still open after its session has ended, for whatever reason, the server must close it. Otherwise
 /// the client would believe that it still holds its locks.
 #[test]
+fn a_client_that_waits_to_resume_keeps_its_session_alive_only_with_the_right_password() {
+    for is_right in [true, false] {
+        let mut replica = replica();
+        replica.handle(at(0), Event::room(u64::MAX / 2, false));
+        let session = open_session(&mut replica);
+        let password = if is_right { replica.core().pipeline().password_of(session) } else { [7; 16] };
+        for secs in 1..=100 {
+            replica.handle(at(secs), items(vec![ShardItem::Resuming { session, password }], Vec::new()));
+            replica.handle(at(secs), Event::Tick);
+            run(&mut replica, at(secs));
+        }
+        assert_eq!(replica.core().pipeline().sessions().is_live(session), is_right);
+    }
+}
+
+#[test]
 fn a_connection_that_lost_its_session_is_closed_on_client_activity() {
     let mut replica = replica();
     replica.handle(at(0), Event::room(1 << 30, false));

@@ -37,6 +37,7 @@ use crate::replica::message::{ConnectionId, ShardItem};
 use crate::rt::socket::Stream;
 use crate::server::back_pressure::BackPressure;
 use crate::time::{Instant, WallTime};
+use crate::wire::connect::Password;
 use crate::wire::header::Xid;
 use crate::wire::op::OpCode;
 
@@ -166,6 +167,15 @@ impl ConnectionStats {
     }
 }
 
+/// A request to resume a session. The client cannot ping before it has the response, so it counts as alive meanwhile.
+#[derive(Debug)]
+pub(super) struct Resuming {
+    pub(super) session: SessionId,
+    pub(super) password: Password,
+    /// One session timeout after the request. By then, a live client has tried again on a new connection.
+    pub(super) until: Instant,
+}
+
 /// The shard's state for one client connection.
 #[derive(Debug)]
 pub(super) struct Connection {
@@ -230,6 +240,8 @@ pub(super) struct Connection {
     /// The time at which the client asked for a new session. It is cleared once that session is open, and is never set
     /// for a resumed session.
     pub(super) session_asked: Option<Instant>,
+    /// Set while the client waits for the response to a handshake that resumes its session.
+    pub(super) resuming: Option<Box<Resuming>>,
     /// `heard` is when the client was last active. `heard_told` is the last value of `heard` that was reported to the
     /// replica.
     pub(super) heard: Instant,
@@ -278,6 +290,7 @@ impl Connection {
             is_dirty: false,
             given: now,
             session_asked: None,
+            resuming: None,
             heard: now,
             heard_told: now,
             since,

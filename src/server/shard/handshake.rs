@@ -1,5 +1,7 @@
 //! The session handshake at the start of a connection.
 
+use std::time::Duration;
+
 use crate::admin::figures::Counter;
 use crate::ids::SessionId;
 use crate::replica::message::{Connect, ConnectionId, ShardItem, Standing};
@@ -9,7 +11,7 @@ use crate::wire::jute::{Reader, put_frame};
 use crate::wire::op::OpCode;
 
 use super::State;
-use super::connection::Stage;
+use super::connection::{Resuming, Stage};
 use super::serve::Flow;
 use crate::server::options::ShardOptions;
 
@@ -40,6 +42,10 @@ impl State {
         connection.stage = Stage::Connecting;
         connection.has_read_only = request.read_only.is_some();
         connection.session_asked = (request.session == SessionId::NONE).then_some(now);
+        let password = request.password.try_into().ok();
+        let resuming = password.filter(|_| request.session != SessionId::NONE);
+        let until = now + Duration::from_millis(u64::from(request.timeout_ms.unsigned_abs()));
+        connection.resuming = resuming.map(|password| Box::new(Resuming { session: request.session, password, until }));
         connection.stats.received += 1;
         self.stats.packets_received += 1;
         self.stats.figures.add(Counter::ConnectionRequests, 1);
@@ -47,7 +53,7 @@ impl State {
         self.outgoing.items.push(ShardItem::Connect(Connect {
             connection: connection.id,
             session: request.session,
-            password: request.password.try_into().ok(),
+            password,
             timeout_ms: request.timeout_ms,
             last_zxid_seen: request.last_zxid_seen,
             handed: now,
@@ -72,6 +78,7 @@ impl State {
         connection.stage = Stage::Open;
         connection.session = session;
         connection.timeout_ms = timeout_ms;
+        connection.resuming = None;
         let asked = connection.session_asked.take();
         self.answer_handshake(id, session, timeout_ms, password);
         if let Some(asked) = asked {

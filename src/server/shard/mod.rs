@@ -70,7 +70,7 @@ use crate::admin::figures::Figures;
 use crate::admin::status::TRACE_MASK_DEFAULT;
 use crate::pipeline::auth;
 use crate::quorum::Membership;
-use crate::replica::message::{ConnectionId, Question, ShardBatch, Standing, ToShard};
+use crate::replica::message::{ConnectionId, Question, ShardBatch, ShardItem, Standing, ToShard};
 use crate::rt::clock;
 use crate::rt::executor::{sleep, spawn_local, waiting};
 use crate::rt::inbox::{Closed, Receiver, Sender};
@@ -86,7 +86,7 @@ pub(super) use super::per_address::Door;
 use super::per_address::PerAddress;
 use super::vitals::Vitals;
 use askers::Askers;
-use connection::{Connection, Stage};
+use connection::{Connection, Resuming, Stage};
 use fan_out::Allowance;
 pub(super) use gathering::recorded;
 pub use gathering::{Gathering, Observation};
@@ -748,6 +748,11 @@ impl State {
                     connection.heard = now;
                 }
                 items.extend(connection.unheard());
+            } else if connection.stage == Stage::Connecting
+                && let Some(&Resuming { session, password, until }) = connection.resuming.as_deref()
+                && now <= until
+            {
+                items.push(ShardItem::Resuming { session, password });
             }
             connection.trim();
         }

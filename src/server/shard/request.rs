@@ -122,6 +122,13 @@ impl Shard {
         };
         received.take(taken);
         let is_late = requests > 0 && state.handed_on(handed_before, requests, now) > turn_end + OVERRUN_MAX;
+        if requests > 0
+            && matches!(flow, Flow::Pause | Flow::Line)
+            && let Some(connection) = state.connections.get_mut(slot)
+        {
+            // The client's pings may be queued behind the requests that are still in the buffer.
+            connection.heard = clock::now();
+        }
         self.limit_memory(state, slot, flow, received);
         if is_late && has_long { state.charge_overrun(flow) } else { flow }
     }
@@ -232,7 +239,7 @@ impl State {
             match item {
                 ShardItem::Connect(connect) => connect.handed = now,
                 ShardItem::Write(write) => write.handed = now,
-                ShardItem::Heard { .. } | ShardItem::Ask(_) | ShardItem::Told(..) => {}
+                ShardItem::Heard { .. } | ShardItem::Resuming { .. } | ShardItem::Ask(_) | ShardItem::Told(..) => {}
             }
         }
         now
