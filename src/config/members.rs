@@ -70,9 +70,9 @@ impl MemberLines {
                 key: "server.N".to_owned(),
                 place: Some(Location::File(file.clone())),
                 text: format!(
-                    "the server uses the members in this file, because its configuration version is newer than \
-                     zoo.cfg's; if zoo.cfg lists the ensemble's current members, you can use that list instead: add \
-                     the line version={newer:x} after its server.N lines"
+                    "the server uses the members in this file, which has a newer version than zoo.cfg. If zoo.cfg \
+                     lists the current members, add the line version={newer:x} after the server.N lines in zoo.cfg \
+                     to use them instead"
                 ),
             });
             read.committed = of_dynamic_file(&file, Some(newer))?;

@@ -121,7 +121,8 @@ pub fn back_up(config: &Config) {
     {
         tracing::warn!(
             target: "ensemble",
-            %error, "cannot back up zoo.cfg; this is harmless if its folder is read-only"
+            %error,
+            "cannot back up zoo.cfg; a reconfiguration may rewrite it without a backup, unless its folder is read-only"
         );
     }
 }

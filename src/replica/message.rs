@@ -52,8 +52,8 @@ pub enum ShardItem {
         /// The time of the activity.
         at: Instant,
     },
-    /// A client still waits for the response to the handshake that resumes its session. That response waits for earlier
-    /// writes, and the client sends no pings meanwhile. So this keeps the session alive, if the password is right.
+    /// Keeps a session alive while its client waits to resume it, if the password is right. The handshake response
+    /// waits for earlier writes, and the client cannot send pings until it has that response.
     Resuming {
         /// The session that the client asked for.
         session: SessionId,

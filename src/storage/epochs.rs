@@ -191,8 +191,8 @@ pub(super) enum Log {
     MayBeForeign,
 }
 
-/// Like [`read`], but if the log is this server's own, the epoch of `last` may even exceed the `accepted` epoch. `dataDir`
-/// is then an older copy than `dataLogDir`. See [`Found::is_outdated`].
+/// Like [`read`], but with [`Log::Own`] it also allows an epoch of `last` above the saved `accepted` epoch. That
+/// happens if `dataDir` was restored from a copy that is older than `dataLogDir`. See [`Found::is_outdated`].
 ///
 /// # Errors
 /// As for [`read`].
@@ -210,7 +210,7 @@ pub(super) fn read_beside(disk: &mut dyn Disk, last: Zxid, log: Log) -> Result<F
         history: read_history(disk)?,
     };
     if log == Log::Own && saved.newest.is_some() && found.current <= found.accepted && found.accepted < of_history {
-        // A log with a record of an epoch also holds the whole history that the epoch began with. So `current` may rise.
+        // Raising `current` is safe: a log with a record of this epoch also holds the epoch's initial history.
         let epochs = Epochs { accepted: of_history, current: of_history, ..found };
         return Ok(Found { epochs, is_unsaved: true, is_outdated: true });
     }

@@ -1,9 +1,9 @@
 //! The marker with which servers announce that they confirm a *handover*. A handover is a reconfiguration that names
 //! another leader.
 //!
-//! If both a leader and its learner have sent the marker, the learner does not disconnect at a handover. It saves the
-//! new configuration, and reports that with a SYNC packet whose zxid is the configuration's version. The leader sends
-//! that packet back once a quorum has saved the configuration. Only then does the learner leave.
+//! If both a leader and its learner have sent the marker, the learner waits for a confirmation before it disconnects.
+//! It saves the new configuration, and reports that with a SYNC packet whose zxid is the configuration's version. The
+//! leader echoes that packet once a quorum has saved the configuration. If no quorum does, the leader steps down.
 //!
 //! Apache's servers and earlier releases of this server ignore the marker.
 

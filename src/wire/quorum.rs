@@ -70,8 +70,8 @@ packet_types! {
     PING = 5;
     /// Learner to leader: asks whether a session is alive. Leader to learner: the answer.
     REVALIDATE = 6;
-    /// Leader to learner: completes the learner's oldest pending sync. The leader has sent all transactions that the
-    /// sync waits for.
+    /// With a zxid other than 0, see [`super::handover`]. Otherwise, leader to learner: completes the learner's oldest
+    /// pending sync. The leader has sent all transactions that the sync waits for.
     SYNC = 7;
     /// Leader to observer: a committed transaction.
     INFORM = 8;

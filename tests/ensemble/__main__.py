@@ -371,7 +371,7 @@ def restored_data_dir(ensemble, load):
     """A member whose dataDir is a copy from an earlier epoch than its dataLogDir rejoins, and loses no write"""
     if any(member.kind != "zoo" for member in ensemble.members.values()):
         raise Skip("only our server starts with an older copy of its dataDir")
-    # Killing the leader starts a new epoch. Without writes in flight, it rejoins without a snapshot and keeps its log.
+    # Stop the load, so that the killed leader rejoins in the new epoch without a snapshot and keeps its log.
     load.hold()
     restored = ensemble.leader()
     # A snapshot proves that both folders belong to the same member.

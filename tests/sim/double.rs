@@ -8,8 +8,8 @@
 //! Sometimes the double goes silent, and sometimes it closes the session. It usually sends the close right after the
 //! client has taken the session back on any server. The client then stays idle for a while.
 //!
-//! Some doubles also write, and restart their xids on each connection, as kazoo does. They often reconnect while a write
-//! is in flight. Each kind of write fails with its own error, so a response to the wrong request is noticed.
+//! Some doubles also write, and restart their xids on each connection, as kazoo does. They often reconnect while a
+//! write is in flight. Each kind of write fails with its own error, so a response to the wrong request is noticed.
 //!
 //! The double may also request a very short timeout. The session can then expire before the server that previously held
 //! it has closed the old connection. [`crate::handles`] checks that no response is sent too late.

@@ -473,7 +473,8 @@ impl Ledger {
         if err == ErrorCode::OK && self.refused.contains(&request) {
             return Err(format!("{zxid} does what its client was told is not done"));
         }
-        // Skip the requests of a double (a second handle of the session). Its xids start at `FIRST_XID`, and may repeat.
+        // Skip the requests of a double (a second handle of the session). Its xids start at `FIRST_XID`, and may
+        // repeat.
         let is_request = !matches!(record.txn, Txn::CreateSession { .. } | Txn::CloseSession { .. })
             && (1..FIRST_XID).contains(&request.1);
         if is_request {

@@ -498,7 +498,7 @@ fn the_established_epoch_is_reported_1732() {
     assert_eq!((election.round(), election.vote().peer_epoch, election.state()), (2, 2, Looking));
 }
 
-/// A server that becomes a voter did not get the message of [`Election::established`].
+/// A newly promoted voter has missed the notification that announced the established epoch.
 #[test]
 fn a_new_voter_is_told_the_established_epoch() {
     let mut election = looking(3);

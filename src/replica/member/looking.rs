@@ -108,8 +108,8 @@ impl Looking {
             ?missing,
             "this member may have lost acknowledged writes and will not vote until it hears from the missing voters. \
              Start those servers. If they are permanently lost, or if this member has never been in the ensemble, \
-             create the file `initialize` in this member's dataDir and restart this member. Writes that only the \
-             missing servers have are then lost"
+             create the file `initialize` in this member's dataDir and restart this member. If you do, the \
+             ensemble loses every write that exists only on the missing servers"
         );
     }
 

@@ -108,8 +108,6 @@ fn an_active_session_stays_alive_while_writes_wait_for_the_log() {
     assert!(!replica.core().pipeline().sessions().is_live(session), "a silent session expires");
 }
 
-/// If a connection is still open after its session has ended, for whatever reason, the server must close it. Otherwise
-/// the client would believe that it still holds its locks.
 #[test]
 fn a_client_that_waits_to_resume_keeps_its_session_alive_only_with_the_right_password() {
     for is_right in [true, false] {
@@ -126,6 +124,8 @@ fn a_client_that_waits_to_resume_keeps_its_session_alive_only_with_the_right_pas
     }
 }
 
+/// If a connection is still open after its session has ended, for whatever reason, the server must close it. Otherwise
+/// the client would believe that it still holds its locks.
 #[test]
 fn a_connection_that_lost_its_session_is_closed_on_client_activity() {
     let mut replica = replica();

@@ -172,7 +172,8 @@ impl ConnectionStats {
 pub(super) struct Resuming {
     pub(super) session: SessionId,
     pub(super) password: Password,
-    /// One session timeout after the request. By then, a live client has tried again on a new connection.
+    /// When the shard stops keeping the session alive: the time of the request plus the timeout that it asked for. By
+    /// then, a live client has retried on a new connection.
     pub(super) until: Instant,
 }
 

@@ -1,4 +1,5 @@
-//! A shard: one executor that serves its share of the clients, from its own version of the tree and its own table of watches.
+//! A shard: one executor that serves its share of the clients, from its own version of the tree and its own table of
+//! watches.
 //!
 //! Three kinds of task do most of the work: one reader per connection ([`serve`]), the inbox task ([`publish`]), and a
 //! ticker. The inbox task receives the replica's batches.

@@ -126,7 +126,7 @@ impl Shard {
             && matches!(flow, Flow::Pause | Flow::Line)
             && let Some(connection) = state.connections.get_mut(slot)
         {
-            // The client's pings may be queued behind the requests that are still in the buffer.
+            // Count the client as alive: its pings may come after the requests that are still in the buffer.
             connection.heard = clock::now();
         }
         self.limit_memory(state, slot, flow, received);

@@ -364,8 +364,8 @@ impl Shard {
     /// Sends all of `bytes`. While the shard cannot see the client's pings, each successful write counts as a heartbeat
     /// instead. Otherwise a live client that reads slowly could seem silent.
     ///
-    /// At other times, a write proves nothing. The kernel accepts megabytes for a frozen client, and that client must not
-    /// keep its session and its locks meanwhile.
+    /// If the shard can see the pings, a write is no heartbeat. The kernel accepts megabytes for a frozen client, which
+    /// would otherwise keep its session and its locks.
     async fn write_heard(&self, slot: u32, stream: &Rc<Stream>, mut bytes: &[u8]) -> std::io::Result<()> {
         while !bytes.is_empty() {
             let written = stream.write(bytes).await?;

@@ -89,8 +89,8 @@ impl Leader {
                 server.0, info.protocol
             ));
         }
-        // A leader with `reconfigEnabled=false` keeps version 0. Other members may have given the same configuration a
-        // version, and must still be able to follow it.
+        // A leader with `reconfigEnabled=false` keeps version 0. An earlier leader may have given the same
+        // configuration a version. Members with that version must still be able to follow this leader.
         let is_same = !self.options.reconfig_enabled && !Membership::is_reconfiguration(info.config_version);
         if info.config_version > self.options.membership.version && !is_same {
             return Err(format!(

@@ -149,13 +149,13 @@ impl Leader {
         self.is_saving = is_saving;
     }
 
-    /// Emits `Saved` once a quorum has saved the new configuration. See [`Unsaved`] for what counts as proof. This server
-    /// counts itself, so the caller must also wait for its own disk.
+    /// Emits `Saved` once a quorum has saved the new configuration. See [`Unsaved`] for what counts as proof. Except in
+    /// a handover, the leader counts itself, so the caller must also wait for the local save.
     pub(super) fn report_saved_if_confirmed(&mut self) {
         let Some(unsaved) = &self.unsaved else { return };
         let answered = self.links.values().filter(|link| link.is_following() && link.confirmed_round >= unsaved.round);
         let mut saved: BTreeSet<_> = answered.map(|link| link.server).chain(unsaved.saved.iter().copied()).collect();
-        // A learner that asks about a handover does not wait for this server's disk.
+        // In a handover, the leader does not count itself: the confirmation may go out before its own save ends.
         saved.extend(self.retires_at_tick.is_none().then_some(self.options.my_id));
         if let Some(Unsaved { askers, .. }) = self.unsaved.take_if(|_| self.options.membership.contains_quorum(saved)) {
             askers.into_iter().for_each(|asker| self.confirm_handover_to(asker));
@@ -167,8 +167,9 @@ impl Leader {
     /// releases of this server do not report that they have saved that configuration. They save it and then disconnect,
     /// so the leader takes the disconnect as their report.
     ///
-    /// That is wrong if the learner crashed before it saved the configuration. In the worst case, the members of the new
-    /// configuration can then start only if a member of the previous one is running too.
+    /// This assumption fails if the learner crashed before the save. In the worst case, the new members can then start
+    /// only while a member of the previous configuration is running. So the leader ignores the disconnect of a learner
+    /// that does report its saves.
     pub(super) fn learner_left(&mut self, id: LinkId) {
         if self.links.get(&id).is_some_and(|link| !link.reports_saved) {
             self.note_saved_by(id);
@@ -183,8 +184,8 @@ impl Leader {
         self.report_saved_if_confirmed();
     }
 
-    /// Tells the learner on link `id` once a quorum has saved the configuration that ends this leader's term. A learner
-    /// asks for this after it has saved the configuration itself. See [`crate::wire::handover`].
+    /// Handles a learner's report that it has saved the configuration of a handover. Confirms the handover to that
+    /// learner once a quorum has saved it. Does nothing outside a handover. See [`crate::wire::handover`].
     pub(super) fn confirm_handover_to(&mut self, id: LinkId) {
         match &mut self.unsaved {
             _ if self.retires_at_tick.is_none() => {}

@@ -151,8 +151,8 @@ impl Forwarding {
         }
         clients::close_ended(core, followed.closed, answered);
         if matches!(followed.txn, Txn::CloseSession { .. }) {
-            // A client that asked to close the session was kept connected for its response. If this transaction had
-            // another cause, that response will never come.
+            // A client may still wait for the response to its `closeSession`. If the session has ended for another
+            // reason, such as expiry, that response never comes. So close the connection.
             if let Some(asker) = self.waiting.end_of(session) {
                 core.reply(asker.connection(), ReplyKind::Close);
             }

@@ -6,13 +6,13 @@
 //! The leader answers a write with a committed transaction, which carries the request's session and cxid. It answers
 //! `sync` requests with SYNC packets, in the order of those requests.
 //!
-//! Session and cxid do not identify a request for good, because some clients restart their xids on each connection. A
+//! Session and cxid do not identify a request uniquely, because some clients restart their xids on each connection. A
 //! transaction from an earlier connection could then look like the answer to a new request. A *fence* prevents this: it
 //! is a `sync` that the learner sends before the first write of a resumed session. The leader answers the fence after
 //! all earlier transactions and before that write. Until then, no transaction answers a request of the session.
 //!
-//! A learner also sends a fence before the very first write that it forwards. Local sessions survive a reconnect to the
-//! leader, so they may have transactions in flight that the new queues do not know.
+//! A learner also sends a fence before the first write that it forwards after connecting to a leader. Local sessions
+//! survive that reconnect, but their queues do not. So transactions of forgotten requests may still arrive.
 //!
 //! An old request can still reach the leader later, through the session's previous server. The leader rejects it with
 //! SESSION_MOVED. If that error matches a new request, the learner closes the connection without a response.
@@ -96,8 +96,8 @@ impl Waiting {
 
     /// Whether the transaction with this header answers this request.
     fn is_answered_by(&self, header: &TxnHeader) -> bool {
-        // These kinds can have the right cxid by accident. The servers create and close sessions on their own, with
-        // cxid 0. An empty multi succeeds even if it comes from a connection that the session has left.
+        // For these three opcodes, the cxid can match by accident, so the opcode must match too. Servers create and
+        // close sessions on their own, with cxid 0. An empty multi succeeds even on a session's old connection.
         let must_match = |op| matches!(op, OpCode::CREATE_SESSION | OpCode::CLOSE_SESSION | OpCode::MULTI);
         let is_same_kind =
             header.op == self.op || header.op == OpCode::ERROR || !must_match(header.op) && !must_match(self.op);
@@ -239,8 +239,8 @@ impl WaitingLines {
         self.newest.get(&session).is_some_and(|newest| newest.connection != connection)
     }
 
-    /// Completes the oldest `sync`. All transactions up to `zxid` must already be applied. Returns `None` if that
-    /// makes no response ready.
+    /// Completes the oldest `sync`. All transactions up to `zxid` must already be applied. Returns `None` for the first
+    /// fence, and if the session's queue no longer holds the request.
     pub(super) fn sync_done(&mut self, zxid: Zxid) -> Option<SyncDone> {
         // The leader answers in order, so the answer belongs to the connection's first unanswered `sync`.
         let is_open_sync = |waiting: &Waiting, connection| {
@@ -254,7 +254,7 @@ impl WaitingLines {
             }
             Sync::Fence { session, connection } => {
                 let line = self.lines.get_mut(&session)?;
-                // The write behind the fence is still in the queue, so the queue does not become empty.
+                // The write after the fence is still in the queue, so the queue does not become empty.
                 line.remove(line.iter().position(|waiting| is_open_sync(waiting, connection))?);
                 Some(SyncDone::Of(session))
             }

@@ -44,7 +44,7 @@ pub(crate) struct Leading {
     endings: Endings,
     /// The sessions that recently moved from this server to a learner. Each entry holds the time of the move and the
     /// session's old connection on this server. The shards close that connection one tick after the move. They close it
-    /// earlier if the session ends or moves back.
+    /// earlier if the session moves back, or if it ends and that connection awaits no close response.
     left: BTreeMap<SessionId, (Instant, ConnectionId)>,
     /// Whether a quorum has saved the committed configuration; see [`LeaderAction::Saved`].
     is_configuration_saved: bool,
@@ -70,13 +70,13 @@ enum Phase {
     Retiring { was_established: bool },
 }
 
-/// Whether a reconfiguration has given this leader a new address. The leader then steps down, and leads again there.
+/// The progress of this leader's move to a new address. The leader steps down, and then leads again at that address.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Move {
     No,
     /// The leader keeps its learners until a quorum has saved the configuration.
     WhenSaved,
-    /// A quorum had saved the configuration at this time.
+    /// A quorum has saved the configuration. Holds the time at which the leader learned this.
     Saved(Instant),
 }
 
