@@ -3,7 +3,8 @@
 //!
 //! If both a leader and its learner have sent the marker, the learner waits for a confirmation before it disconnects.
 //! It saves the new configuration, and reports that with a SYNC packet whose zxid is the configuration's version. The
-//! leader echoes that packet once a quorum has saved the configuration. If no quorum does, the leader steps down.
+//! leader echoes that packet once a quorum has saved the configuration. If no confirmation comes, the learner leaves
+//! after a timeout.
 //!
 //! Apache's servers and earlier releases of this server ignore the marker.
 

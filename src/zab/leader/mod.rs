@@ -488,7 +488,7 @@ impl Leader {
                 let identities = packet.authinfo.unwrap_or_default();
                 self.act(LeaderAction::Request { link: id, request, identities });
             }
-            PacketType::SYNC => self.confirm_handover_to(id),
+            PacketType::SYNC => self.handle_saved_report(id),
             // Ignore other packet types. Apache's leader also keeps the link open, and only logs a warning.
             _ => {}
         }

@@ -15,7 +15,7 @@ use crate::wire::quorum::{PacketType, QuorumPacket};
 ///
 /// The leader treats a member's ping response as proof that the member has saved the configuration. This works because
 /// a member that learns of the activation saves the configuration before it answers the next ping. If the configuration
-/// ends the term, there are two more proofs: see [`Leader::confirm_handover_to`] and [`Leader::learner_left`].
+/// ends the term, there are two more proofs: see [`Leader::handle_saved_report`] and [`Leader::learner_left`].
 #[derive(Debug)]
 pub(super) struct Unsaved {
     /// The first ping round after the configuration was activated. Once a quorum has answered this round, that quorum
@@ -26,8 +26,6 @@ pub(super) struct Unsaved {
     ends_term: bool,
     /// If `ends_term` is set: the servers that have proven without a ping that they have saved the configuration.
     saved: BTreeSet<ServerId>,
-    /// The links that wait for the confirmation. See [`Leader::confirm_handover_to`].
-    askers: BTreeSet<LinkId>,
 }
 
 impl Leader {
@@ -131,7 +129,7 @@ impl Leader {
     /// Asks the learners whether they have saved the configuration that was just activated.
     pub(super) fn ask_whether_saved(&mut self, ends_term: bool) {
         let round = self.ping_round + 1;
-        self.unsaved = Some(Unsaved { round, ends_term, saved: BTreeSet::new(), askers: BTreeSet::new() });
+        self.unsaved = Some(Unsaved { round, ends_term, saved: BTreeSet::new() });
         if self.retires_at_tick.is_none() {
             self.ping_all();
         }
@@ -157,8 +155,10 @@ impl Leader {
         let mut saved: BTreeSet<_> = answered.map(|link| link.server).chain(unsaved.saved.iter().copied()).collect();
         // In a handover, the leader does not count itself: the confirmation may go out before its own save ends.
         saved.extend(self.retires_at_tick.is_none().then_some(self.options.my_id));
-        if let Some(Unsaved { askers, .. }) = self.unsaved.take_if(|_| self.options.membership.contains_quorum(saved)) {
-            askers.into_iter().for_each(|asker| self.confirm_handover_to(asker));
+        if self.options.membership.contains_quorum(saved) {
+            self.unsaved = None;
+            // Also tell the learners that are still saving. The operator may stop this server before they ask.
+            self.links_in(Handshake::Serving).into_iter().for_each(|id| self.confirm_handover_to(id));
             self.act(LeaderAction::Saved);
         }
     }
@@ -186,17 +186,16 @@ impl Leader {
 
     /// Handles a learner's report that it has saved the configuration of a handover. Confirms the handover to that
     /// learner once a quorum has saved it. Does nothing outside a handover. See [`crate::wire::handover`].
-    pub(super) fn confirm_handover_to(&mut self, id: LinkId) {
-        match &mut self.unsaved {
-            _ if self.retires_at_tick.is_none() => {}
-            Some(unsaved) => {
-                unsaved.askers.insert(id);
-                self.note_saved_by(id);
-            }
-            None if self.links.contains_key(&id) => {
-                self.send(id, QuorumPacket::new(PacketType::SYNC, Zxid(self.options.membership.version)));
-            }
-            None => {}
+    pub(super) fn handle_saved_report(&mut self, id: LinkId) {
+        match self.unsaved {
+            Some(_) if self.retires_at_tick.is_some() => self.note_saved_by(id),
+            _ => self.confirm_handover_to(id),
+        }
+    }
+
+    fn confirm_handover_to(&mut self, id: LinkId) {
+        if self.retires_at_tick.is_some() && self.links.get(&id).is_some_and(|link| link.reports_saved) {
+            self.send(id, QuorumPacket::new(PacketType::SYNC, Zxid(self.options.membership.version)));
         }
     }
 

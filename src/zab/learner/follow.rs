@@ -170,8 +170,9 @@ impl Learner {
     }
 
     /// Whether the leader answers [`Learner::ask_about_handover`]. Apache's leader and older versions of ours do not.
-    pub const fn can_ask_about_handover(&self) -> bool {
-        self.leader_confirms_handover
+    /// A learner that is still synchronizing cannot ask.
+    pub fn can_ask_about_handover(&self) -> bool {
+        self.leader_confirms_handover && self.phase == LearnerPhase::Following
     }
 
     /// Asks a leader that hands over whether a quorum has saved the configuration with this `version`. Call this only

@@ -1,13 +1,19 @@
 //! How a learner handles a reconfiguration.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::ids::SessionId;
 use crate::quorum::Membership;
 use crate::replica::member::configurations::Configurations;
 use crate::replica::member::context::{Context, Step, StepDown};
 use crate::replica::member::reconfiguring::{answer_or_leave, parse};
+use crate::time::Instant;
 use crate::zab::{Learner, LearnerPhase};
+
+/// How long a learner waits for the confirmation of a handover. After that, it leaves without answering its client. The
+/// old leader may have failed, and the new leader may need this server for its quorum.
+const HANDOVER_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Delays the response to a `reconfig` request until the new configuration is saved. If that configuration requires
 /// this server to step down, the step-down waits too.
@@ -33,7 +39,8 @@ enum Handover {
     None,
     /// This server asks the leader as soon as it has saved the configuration itself.
     Saving,
-    Asked,
+    /// This server asked at this time.
+    Asked(Instant),
 }
 
 impl Reconfiguration {
@@ -85,7 +92,7 @@ impl Reconfiguration {
     /// Asks for the confirmation of a handover, if one is needed and this server has saved the configuration.
     pub(super) fn ask_if_saved(&mut self, zab: &mut Learner, cx: &Context<'_>) {
         if self.handover == Handover::Saving && !cx.configurations.is_saving() {
-            self.handover = Handover::Asked;
+            self.handover = Handover::Asked(cx.now());
             zab.ask_about_handover(cx.configurations.active().version);
         }
     }
@@ -118,6 +125,9 @@ impl Reconfiguration {
     /// waiting for the `reconfig` response, sends it. Any step-down that `leave_when_saved` has scheduled happens now,
     /// or in a later turn if a response was just sent.
     pub(super) fn finish_if_saved(&mut self, cx: &mut Context<'_>) -> Step {
+        if matches!(self.handover, Handover::Asked(at) if cx.now().since(at) >= HANDOVER_WAIT_MAX) {
+            return self.leaves.take().map_or(Ok(()), Err);
+        }
         if cx.configurations.is_saving() || self.awaits_quorum() {
             return Ok(());
         }

@@ -151,6 +151,23 @@ fn a_reconfig_that_ends_the_term_is_answered_only_after_a_quorum_has_saved_it() 
 }
 
 #[test]
+fn a_handover_completes_soon_even_if_the_old_leader_freezes_after_the_commit() {
+    let mut world = led();
+    let session = world.open_session(1);
+    world.told.clear();
+    let (bodies, item) = reconfig_request(session, 1, None, Some("3"));
+    world.events.push_back((1, Event::Shard(ShardBatch { bodies, items: vec![item] })));
+    for paused in [&[2][..], &[3], &[1, 2]] {
+        world.paused = paused.iter().copied().collect();
+        world.run(200);
+    }
+    world.paused = BTreeSet::from([3]);
+    world.run(3_000);
+    assert_eq!(world.standings()[..2], [Standing::Leading, Standing::Following], "long before syncLimit");
+    assert_eq!(world.answers(1), [], "nobody has confirmed the save");
+}
+
+#[test]
 fn a_removed_leader_hands_over_to_its_designated_successor_and_follows_it() {
     let mut world = led();
     let elections = |world: &World| world.servers[&1].report(Question::Stats).ensemble.unwrap().elections;

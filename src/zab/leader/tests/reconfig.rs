@@ -319,12 +319,16 @@ fn a_removed_leader_designates_the_most_current_follower_and_waits_for_learners_
 fn a_removed_leader_confirms_the_handover_once_a_quorum_has_saved_it() {
     let question = packet(PacketType::SYNC, zxid(5, 1));
     let mut leader = leading();
+    for link in [A, C] {
+        leader.links.get_mut(&link).unwrap().reports_saved = true;
+    }
     assert_eq!(feed(&mut leader, A, question.clone()), [], "there is no handover");
     reconfigure(&mut leader, "server.2=b:1:2\nserver.3=c:1:2", 1);
     all_acknowledge(&mut leader, &[A, B], 1);
     assert_eq!(feed(&mut leader, A, question.clone()), [], "only server 2 has saved the configuration");
     leader.link_closed(B);
-    assert_eq!(actions(&mut leader), [sent(A, question.clone()), LeaderAction::Saved]);
+    // The observer gets the confirmation although it has not asked yet.
+    assert_eq!(actions(&mut leader), [sent(A, question.clone()), sent(C, question.clone()), LeaderAction::Saved]);
     assert_eq!(feed(&mut leader, C, question.clone()), [sent(C, question)]);
 }
 
