@@ -166,9 +166,12 @@ impl Pipeline {
         }
     }
 
-    /// Keeps a session alive for a client that waits to resume it. Does nothing if the password is wrong.
-    pub fn touch_resuming(&mut self, session: SessionId, password: &[u8], now: Instant) {
-        if self.is_password_of(session, password) && !self.sessions.touch(session, now) {
+    /// Keeps a session alive for a client that has waited to resume it since the time `since`. Does nothing if the
+    /// password is wrong. Also does nothing after one session timeout: by then, a live client has retried on a new
+    /// connection.
+    pub fn touch_resuming(&mut self, session: SessionId, password: &[u8], asked_ms: i32, since: Instant, now: Instant) {
+        let is_waiting = now.since(since).as_millis() <= u128::from(self.negotiate(asked_ms).unsigned_abs());
+        if is_waiting && self.is_password_of(session, password) && !self.sessions.touch(session, now) {
             self.local.touch(session, now);
         }
     }

@@ -59,6 +59,10 @@ pub enum ShardItem {
         session: SessionId,
         /// The password that the client sent.
         password: Password,
+        /// The session timeout that the client asked for.
+        timeout_ms: i32,
+        /// When the handshake arrived.
+        since: Instant,
     },
     /// A query that needs data from every shard and the replica, for a four-letter command.
     Ask(Ask),

@@ -116,9 +116,9 @@ impl Replica {
                     Mode::Standalone(standalone) => standalone.touch(&mut self.core, connection, session, at),
                     Mode::Member(member) => member.touch(&mut self.core, connection, session, at),
                 },
-                ShardItem::Resuming { session, password } => {
+                ShardItem::Resuming { session, password, timeout_ms, since } => {
                     let now = self.core.now().instant;
-                    self.core.pipeline_mut().touch_resuming(session, &password, now);
+                    self.core.pipeline_mut().touch_resuming(session, &password, timeout_ms, since, now);
                 }
                 ShardItem::Ask(ask) => self.queries.start(&mut self.core, ask),
                 ShardItem::Told(ask, part) => self.handle_told(ask, part),

@@ -177,7 +177,7 @@ def hanging_disk_is_seen():
 @case
 def session_survives_a_reconnect_during_a_hang():
     """A client that reconnects while the disk hangs keeps its lock, although the hang outlasts its session timeout."""
-    config = {"fsync.warningthresholdms": 800, "tickTime": 200, "maxSessionTimeout": 2000}
+    config = {"fsync.warningthresholdms": 800, "tickTime": 200, "maxSessionTimeout": 2400}
     with new_server(config, environment={"ZOO_FAULT": "hang:40"}) as server:
         server.start()
         holder, writer = Client(server), Client(server)

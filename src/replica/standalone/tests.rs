@@ -109,18 +109,20 @@ fn an_active_session_stays_alive_while_writes_wait_for_the_log() {
 }
 
 #[test]
-fn a_client_that_waits_to_resume_keeps_its_session_alive_only_with_the_right_password() {
-    for is_right in [true, false] {
+fn a_client_that_waits_to_resume_keeps_its_session_alive_only_if_it_retries_with_the_right_password() {
+    for (is_right, retries) in [(true, true), (false, true), (true, false)] {
         let mut replica = replica();
         replica.handle(at(0), Event::room(u64::MAX / 2, false));
         let session = open_session(&mut replica);
         let password = if is_right { replica.core().pipeline().password_of(session) } else { [7; 16] };
         for secs in 1..=100 {
-            replica.handle(at(secs), items(vec![ShardItem::Resuming { session, password }], Vec::new()));
+            let since = at(if retries { secs / 35 * 35 } else { 0 }).instant;
+            let resuming = ShardItem::Resuming { session, password, timeout_ms: i32::MAX, since };
+            replica.handle(at(secs), items(vec![resuming], Vec::new()));
             replica.handle(at(secs), Event::Tick);
             run(&mut replica, at(secs));
         }
-        assert_eq!(replica.core().pipeline().sessions().is_live(session), is_right);
+        assert_eq!(replica.core().pipeline().sessions().is_live(session), is_right && retries);
     }
 }
 

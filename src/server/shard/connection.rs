@@ -172,9 +172,8 @@ impl ConnectionStats {
 pub(super) struct Resuming {
     pub(super) session: SessionId,
     pub(super) password: Password,
-    /// When the shard stops keeping the session alive: the time of the request plus the timeout that it asked for. By
-    /// then, a live client has retried on a new connection.
-    pub(super) until: Instant,
+    pub(super) timeout_ms: i32,
+    pub(super) since: Instant,
 }
 
 /// The shard's state for one client connection.

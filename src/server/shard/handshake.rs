@@ -1,7 +1,5 @@
 //! The session handshake at the start of a connection.
 
-use std::time::Duration;
-
 use crate::admin::figures::Counter;
 use crate::ids::SessionId;
 use crate::replica::message::{Connect, ConnectionId, ShardItem, Standing};
@@ -43,9 +41,9 @@ impl State {
         connection.has_read_only = request.read_only.is_some();
         connection.session_asked = (request.session == SessionId::NONE).then_some(now);
         let password = request.password.try_into().ok();
-        let resuming = password.filter(|_| request.session != SessionId::NONE);
-        let until = now + Duration::from_millis(u64::from(request.timeout_ms.unsigned_abs()));
-        connection.resuming = resuming.map(|password| Box::new(Resuming { session: request.session, password, until }));
+        connection.resuming = password.filter(|_| request.session != SessionId::NONE).map(|password| {
+            Box::new(Resuming { session: request.session, password, timeout_ms: request.timeout_ms, since: now })
+        });
         connection.stats.received += 1;
         self.stats.packets_received += 1;
         self.stats.figures.add(Counter::ConnectionRequests, 1);

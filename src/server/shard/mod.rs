@@ -750,10 +750,9 @@ impl State {
                 }
                 items.extend(connection.unheard());
             } else if connection.stage == Stage::Connecting
-                && let Some(&Resuming { session, password, until }) = connection.resuming.as_deref()
-                && now <= until
+                && let Some(&Resuming { session, password, timeout_ms, since }) = connection.resuming.as_deref()
             {
-                items.push(ShardItem::Resuming { session, password });
+                items.push(ShardItem::Resuming { session, password, timeout_ms, since });
             }
             connection.trim();
         }
