@@ -70,7 +70,7 @@ impl Pipeline {
         self.sessions.lead(mono);
         self.resume_key();
         // Stop waiting for pending createSession transactions: the previous leader may never have committed them.
-        self.forget_awaited(mono);
+        self.forget_awaited();
     }
 
     /// Whether the epoch has no zxid left. The leader must then step down without processing another request.
@@ -94,9 +94,9 @@ impl Pipeline {
     /// Steps down as leader. Uncommitted transactions are kept, because they are in the log and the next leader will
     /// commit or truncate them. The pipeline discards its undo information, switches the sessions to learner mode, and
     /// sets its zxid to that of the last transaction. The call is safe on a server that is not the leader.
-    pub fn step_down(&mut self, mono: Instant) {
+    pub fn step_down(&mut self) {
         let newest = self.tree.view().zxid();
-        self.end_term(newest, mono);
+        self.end_term(newest);
     }
 
     /// Steps down and rolls back the tree, the sessions and the zxid to `version`. Safe to call on a server that is not
@@ -105,14 +105,14 @@ impl Pipeline {
     /// # Panics
     /// If the version is not an ancestor of the head, or is older than the last [`committed`](Self::committed)
     /// transaction.
-    pub fn rewind(&mut self, version: &Version, mono: Instant) {
+    pub fn rewind(&mut self, version: &Version) {
         if self.tree.view().zxid() > version.zxid() {
             self.tree.rewind(version);
         }
-        self.end_term(version.zxid(), mono);
+        self.end_term(version.zxid());
     }
 
-    fn end_term(&mut self, last: Zxid, mono: Instant) {
+    fn end_term(&mut self, last: Zxid) {
         if self.is_leading() {
             self.sessions.undo_after(last);
         }
@@ -121,7 +121,7 @@ impl Pipeline {
         if self.ensemble.is_some() {
             self.sessions.learn();
         }
-        self.forget_awaited(mono);
+        self.forget_awaited();
     }
 
     /// Replaces the state with a snapshot from the leader, or with the state on disk after a log truncation. `last` is
@@ -141,10 +141,10 @@ impl Pipeline {
         self.is_mismatching = false;
         self.is_fuzzy = false;
         self.sessions.replace(std::iter::empty(), mono);
-        self.end_term(last, mono);
+        self.end_term(last);
         self.sessions.replace(sessions, mono);
-        // One of this server's local sessions may have been upgraded to a global session in the new state. If so, drop
-        // the local entry.
+        // A session must never be both local and global. If the new state has the id of a local session, drop the local
+        // entry.
         self.forget_local_where_global();
     }
 

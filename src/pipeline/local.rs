@@ -29,9 +29,6 @@ pub(super) struct Awaited {
     timeout_ms: i32,
     /// Whether the client has been active since the last report to the leader.
     touched: bool,
-    /// Whether the session was local and is being upgraded to a global one. It becomes local again if the upgrade is
-    /// never committed.
-    was_local: bool,
 }
 
 /// Whether a local session must be upgraded to a global session before a request can run.
@@ -109,7 +106,7 @@ impl Pipeline {
     /// [`Followed::created`](super::Followed::created) returns the session.
     pub fn ask_session(&mut self, asked_ms: i32, owner: Owner) -> (SessionId, i32) {
         let (session, timeout_ms) = (self.take_session_id(), self.negotiate(asked_ms));
-        self.awaited.insert(session, Awaited { owner, timeout_ms, touched: false, was_local: false });
+        self.awaited.insert(session, Awaited { owner, timeout_ms, touched: false });
         (session, timeout_ms)
     }
 
@@ -242,7 +239,7 @@ impl Pipeline {
         let timeout_ms = timeout_ms.unwrap_or_else(|| panic!("cannot upgrade session {session}: not a local session"));
         let owner = self.local.owner(session).expect("a local session is created by a connection");
         self.local.remove(session);
-        self.awaited.insert(session, Awaited { owner, timeout_ms, touched: false, was_local: true });
+        self.awaited.insert(session, Awaited { owner, timeout_ms, touched: false });
         (timeout_ms, owner)
     }
 
@@ -325,8 +322,7 @@ impl Pipeline {
             }
             Err(SessionError::Unknown | SessionError::Closing | SessionError::Moved) => {
                 // The leader knows the session, but this server has not applied its createSession yet. Wait for it.
-                let (touched, was_local) = (true, false);
-                let before = self.awaited.insert(session, Awaited { owner, timeout_ms, touched, was_local });
+                let before = self.awaited.insert(session, Awaited { owner, timeout_ms, touched: true });
                 before.map(|awaited| awaited.owner).filter(|before| *before != owner)
             }
         };
@@ -383,22 +379,17 @@ impl Pipeline {
     /// Removes a session from `awaited` when its `createSession` transaction arrives. Returns the client's connection
     /// to this server, if any.
     pub(super) fn take_awaited_owner(&mut self, session: SessionId) -> Option<Owner> {
-        // The session is normally in `awaited`, but look in `local` too. If the leader changes while a local session is
-        // being upgraded, the session moves back to `local`. Its `createSession` may still be committed afterwards.
-        let local = self.local.owner(session);
-        self.local.remove(session);
-        self.awaited.remove(&session).map(|awaited| awaited.owner).or(local)
+        self.awaited.remove(&session).map(|awaited| awaited.owner)
     }
 
     /// Stops waiting for the `createSession` transactions of the sessions in `awaited`. Called after a leader change,
-    /// because those transactions may never commit. A local session that was being upgraded to a global one becomes
-    /// local again.
-    pub(super) fn forget_awaited(&mut self, mono: Instant) {
-        for (session, awaited) in std::mem::take(&mut self.awaited) {
-            if awaited.was_local && self.sessions.timeout_ms(session).is_none() {
-                self.local.add(session, awaited.timeout_ms, Some(awaited.owner), mono);
-            }
-        }
+    /// because those transactions may never commit.
+    ///
+    /// A session that was being upgraded must not become local again. Its upgrade may have committed, and the session
+    /// may have ended since. A snapshot from the leader would show no trace of that, so the client could resume a
+    /// session that has lost its ephemerals. Only the leader knows whether such a session exists.
+    pub(super) fn forget_awaited(&mut self) {
+        self.awaited.clear();
     }
 
     /// Removes local sessions that also exist as global sessions.

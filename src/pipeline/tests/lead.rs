@@ -59,7 +59,7 @@ fn an_epoch_begins_with_its_first_counter() {
     assert_eq!(bench.create("/a", 0).done.zxid, Zxid::new(Epoch(1), 1));
     let version = bench.pipeline.create_version();
     bench.pipeline.committed(version.zxid());
-    bench.pipeline.rewind(&version, MONO);
+    bench.pipeline.rewind(&version);
     bench.pipeline.begin_epoch(Epoch(7), MONO);
     assert_eq!(bench.open(TWO), SessionId(bench.session.0 + 1));
     assert_eq!(bench.pipeline.zxid(), Zxid::new(Epoch(7), 1));
@@ -202,7 +202,7 @@ fn a_new_leader_gives_every_session_its_whole_timeout() {
     let mut sink = Sink { log: &mut log, reply: &mut reply, changes: &mut changes };
     assert!(bench.pipeline.close_session(NOW, session, 0, &mut sink).logged);
     assert!(bench.pipeline.sessions().is_empty());
-    bench.pipeline.rewind(&version, far);
+    bench.pipeline.rewind(&version);
     assert!(bench.pipeline.sessions().is_live(session));
     bench.pipeline.begin_epoch(Epoch(2), far);
     assert_eq!(bench.pipeline.revalidate(far, session, 20_000, LINK), Ok(None));
@@ -274,7 +274,7 @@ fn lose_and_lead_again(seed: u64) -> (usize, usize) {
         if !cuts.is_empty() && dice.roll(150) == 0 {
             let kept = dice.roll(cuts.len() as u64);
             let cut = &cuts[kept];
-            bench.pipeline.rewind(&cut.version, MONO);
+            bench.pipeline.rewind(&cut.version);
             assert_eq!(sessions_of(&bench.pipeline), cut.sessions);
             undone += records.len() - cut.records;
             rewinds += 1;
@@ -321,7 +321,7 @@ fn rolling_back_a_repeated_create_session_restores_the_old_timeout() {
     assert!(done.logged);
     assert_eq!(sessions_of(&bench.pipeline), [(session, 33_000)]);
     assert_eq!(bench.pipeline.sessions_at(version.zxid()), [(session, 10_000)]);
-    bench.pipeline.rewind(&version, MONO);
+    bench.pipeline.rewind(&version);
     assert_eq!(sessions_of(&bench.pipeline), [(session, 10_000)]);
 }
 
@@ -333,7 +333,7 @@ fn a_leader_that_steps_down_keeps_logged_transactions() {
     let other = bench.open(TWO);
     bench.send_bytes(OpCode::CLOSE_SESSION, &[]);
     let last = bench.pipeline.zxid();
-    bench.pipeline.step_down(MONO);
+    bench.pipeline.step_down();
     assert!(!bench.pipeline.is_leading() && !bench.exists("/a"));
     assert_eq!((bench.pipeline.zxid(), sessions_of(&bench.pipeline)), (last, vec![(other, 10_000)]));
     assert_eq!(bench.pipeline.sessions().owner(other), None);
@@ -341,7 +341,7 @@ fn a_leader_that_steps_down_keeps_logged_transactions() {
     // A leader begins epoch 9 and steps down without creating a transaction. The pipeline's zxid must then go back to
     // that of the last transaction. If it stayed in epoch 9, it could be higher than the next leader's zxid.
     bench.pipeline.begin_epoch(Epoch(9), MONO);
-    bench.pipeline.step_down(MONO);
+    bench.pipeline.step_down();
     assert_eq!(bench.pipeline.zxid(), last);
 }
 
@@ -417,7 +417,7 @@ fn the_record_length_bound_covers_closing_a_session_with_many_ephemerals() {
     let version = bench.pipeline.create_version();
     let log = bench.send_bytes(OpCode::CLOSE_SESSION, &[]).log;
     assert_eq!(log.len(), bound);
-    bench.pipeline.rewind(&version, MONO);
+    bench.pipeline.rewind(&version);
     assert_eq!(bench.pipeline.close_len_bound(session), bound);
     assert_eq!(bench.pipeline.view().ephemeral_count(), 500);
 }

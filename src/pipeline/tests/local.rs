@@ -94,21 +94,21 @@ fn a_leader_upgrades_a_local_session_before_an_ephemeral_create() {
     assert_eq!(bench.send_bytes(OpCode::CREATE2, &ephemeral).err(), ErrorCode::OK);
 }
 
+/// The next leader may commit the upgrade and end the session. A snapshot would then show no trace of the session.
 #[test]
-fn a_rolled_back_upgrade_leaves_the_session_local() {
+fn a_session_is_not_local_again_after_its_upgrade_has_begun() {
     let mut bench = local(LEARNERS, true);
     let session = bench.session;
     let version = bench.pipeline.create_version();
     let (mut log, mut reply, mut changes) = (Vec::new(), Vec::new(), Vec::new());
     let mut sink = Sink { log: &mut log, reply: &mut reply, changes: &mut changes };
     bench.pipeline.upgrade(NOW, MONO, session, &mut sink);
-    bench.pipeline.rewind(&version, MONO);
-    assert!(bench.pipeline.is_local(session) && !bench.pipeline.sessions().is_live(session));
+    bench.pipeline.rewind(&version);
+    assert!(!bench.pipeline.is_local(session) && !bench.pipeline.sessions().is_live(session));
     // This server rolled back the session upgrade. However, the next leader had received the upgrade transaction and
     // now commits it.
     bench.pipeline.follow(MONO, &log, &mut changes).expect("the record applies");
-    assert!(!bench.pipeline.is_local(session));
-    assert_eq!(bench.pipeline.sessions().owner(session), Some(ONE));
+    assert!(!bench.pipeline.is_local(session) && bench.pipeline.sessions().is_live(session));
 }
 
 #[test]

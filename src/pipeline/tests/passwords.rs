@@ -134,7 +134,7 @@ fn an_uncommitted_key_activation_is_rolled_back() {
     let before = leader.pipeline.create_version();
     logged(&mut leader, |pipeline, sink| pipeline.bring_key_into_use(NOW, sink));
     assert_eq!(leader.pipeline.key_use(), KeyUse::InUse);
-    leader.pipeline.rewind(&before, MONO);
+    leader.pipeline.rewind(&before);
     assert_eq!(leader.pipeline.key_use(), KeyUse::Unused);
 }
 

@@ -186,7 +186,7 @@ fn a_leader_that_steps_down_rolls_back_uncommitted_steps_of_a_session_close() {
         continue_end(&mut bench);
         let begun = bench.pipeline.create_version();
         continue_end(&mut bench);
-        bench.pipeline.rewind(if has_begun { &begun } else { &before }, Instant(0));
+        bench.pipeline.rewind(if has_begun { &begun } else { &before });
         assert_eq!(bench.pipeline.sessions().is_live(bench.session), !has_begun);
         assert_eq!(bench.pipeline.view().ephemeral_count(), 2);
         bench.pipeline.begin_epoch(Epoch(2), Instant(0));

@@ -383,7 +383,7 @@ impl Core {
         // will order a truncation.
         let head = self.pipeline.create_version();
         self.pipeline.committed(head.zxid());
-        self.pipeline.rewind(&head, self.now.instant);
+        self.pipeline.rewind(&head);
     }
 
     /// Sets the end of the log to `zxid`. Call it after the log was truncated to `zxid`, or after the leader's snapshot
