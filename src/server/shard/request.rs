@@ -82,8 +82,7 @@ impl Shard {
                 untimed = 0;
                 let now = clock::now();
                 if now >= turn_end {
-                    // Treat the client as alive. Its pings may be waiting unprocessed in the buffer, and that delay is
-                    // the server's fault.
+                    // Count the client as alive: its pings may wait in the buffer, and that is the server's fault.
                     connection.heard = now;
                     break Flow::Yield;
                 }
@@ -122,13 +121,7 @@ impl Shard {
         };
         received.take(taken);
         let is_late = requests > 0 && state.handed_on(handed_before, requests, now) > turn_end + OVERRUN_MAX;
-        if requests > 0
-            && matches!(flow, Flow::Pause | Flow::Line)
-            && let Some(connection) = state.connections.get_mut(slot)
-        {
-            // Count the client as alive: its pings may come after the requests that are still in the buffer.
-            connection.heard = clock::now();
-        }
+        state.hear_if_interrupted(slot, flow, requests);
         self.limit_memory(state, slot, flow, received);
         if is_late && has_long { state.charge_overrun(flow) } else { flow }
     }
@@ -226,6 +219,17 @@ fn adds_to_queue(connection: &Connection, frame: &[u8]) -> bool {
 }
 
 impl State {
+    /// Counts the client as alive if the shard has handled some of its `requests`, but must pause before the rest. The
+    /// client's pings may come after the requests that are still in the buffer.
+    fn hear_if_interrupted(&mut self, slot: u32, flow: Flow, requests: u64) {
+        if requests > 0
+            && matches!(flow, Flow::Pause | Flow::Line)
+            && let Some(connection) = self.connections.get_mut(slot)
+        {
+            connection.heard = clock::now();
+        }
+    }
+
     /// Updates the latency metrics after a group of requests has been parsed, and returns the current time. `requests`
     /// is the size of the group, and `received` is its arrival time.
     ///
