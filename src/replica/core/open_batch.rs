@@ -117,12 +117,9 @@ impl OpenSegment {
     }
 }
 
-/// An empty vector with room for as many items as `items` has, up to about 32 KiB.
+/// An empty vector with room for as many items as `items` has, up to 32 KiB.
 fn with_room_for<T>(items: &[T]) -> Vec<T> {
-    match items.len().min((32 << 10) / size_of::<T>()) {
-        0 => Vec::new(),
-        len => Vec::with_capacity(len.next_power_of_two().max(4)),
-    }
+    Vec::with_capacity(items.len().min((32 << 10) / size_of::<T>()))
 }
 
 impl OpenBatch {

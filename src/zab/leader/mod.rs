@@ -43,6 +43,7 @@ mod throttle;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use self::broadcast::PendingSync;
 pub use self::keys::KeyPlan;
@@ -310,6 +311,8 @@ pub struct Leader {
     /// The latest time passed in by the caller.
     now: Instant,
     tick: u64,
+    /// A copy of [`crate::zab::Settings::sync_timeout`]. Computing it for every ACK is measurable in `benches/counts`.
+    sync_timeout: Duration,
     next_half_tick: Option<Instant>,
     half: bool,
     established: Option<Instant>,
@@ -362,6 +365,7 @@ impl Leader {
             rounds: Rounds::default(),
             now,
             tick: 0,
+            sync_timeout: options.settings.sync_timeout(),
             next_half_tick: None,
             half: false,
             established: None,
@@ -455,8 +459,7 @@ impl Leader {
 
     fn serve(&mut self, now: Instant, id: LinkId, packet: QuorumPacket) -> Result<(), String> {
         let bad = |error: DecodeError| format!("{:?}: {error}", packet.kind);
-        let (deadline, alive) =
-            (now + self.options.settings.sync_timeout(), self.tick + u64::from(self.options.settings.sync_limit));
+        let (deadline, alive) = (now + self.sync_timeout, self.tick + u64::from(self.options.settings.sync_limit));
         let link = self.links.get_mut(&id).expect("packet() checked that the link exists");
         link.deadline = deadline;
         link.alive_until_tick = alive;
@@ -537,7 +540,7 @@ impl Leader {
             };
             return self.step_down(format!("timed out waiting {what}"));
         }
-        let limit = self.options.settings.sync_timeout();
+        let limit = self.sync_timeout;
         let late: Vec<_> = self
             .links
             .iter()

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::*;
 use crate::ids::HistoryId;
