@@ -82,6 +82,7 @@ const LATER: &[u64] = &[
     450553, // Checker: a removed server had accepted a later epoch, and so could not follow the leader.
     489250, // A new voter had logged records after a reconfiguration that the leader lost, and no election succeeded.
     674225, // Checker: two leaders gave the first configuration a version, and the later one was never saved.
+    799354, // A member with a higher accepted epoch stayed out, because two leaders had given the same data an id.
 ];
 
 pub fn seeds() -> impl Iterator<Item = u64> {

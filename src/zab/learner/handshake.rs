@@ -23,7 +23,8 @@ impl Learner {
         self.heard = now;
         self.phase = LearnerPhase::AwaitLeaderInfo;
         let kind = if self.observer { PacketType::OBSERVERINFO } else { PacketType::FOLLOWERINFO };
-        let info = LearnerInfo::to_bytes(self.options.my_id, self.options.membership.version, self.told_history());
+        let history = if self.needs_new_term() { HistoryId::UNKNOWN } else { self.told_history() };
+        let info = LearnerInfo::to_bytes(self.options.my_id, self.options.membership.version, history);
         let info = handover::add_marker(kind, &self.options.key.add_to(kind, info));
         self.send(QuorumPacket::with_data(kind, Zxid::new(self.accepted, 0), info));
     }
@@ -101,6 +102,16 @@ impl Learner {
     pub fn awaits_restore(&self) -> bool {
         let (own, leaders) = (self.options.history, self.leaders_history);
         own != leaders && self.options.is_newly_restored || leaders.is_restored() && own.contradicts(leaders)
+    }
+
+    /// Whether this server can join only after a new election, and cannot win that election. It has promised a higher
+    /// epoch than the leader's, but its data is from a lower one.
+    ///
+    /// Such a server hides its history id, because a leader does not step down for a member with another id. The ids
+    /// may differ merely because two leaders each gave the same imported data an id (seed 799354 of the simulator).
+    fn needs_new_term(&self) -> bool {
+        let leaders = self.options.reported_epoch;
+        self.current.max(self.last_logged.epoch()) < leaders && leaders < self.accepted
     }
 
     /// The history id to report to the leader. A server without data reports none.

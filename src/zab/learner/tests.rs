@@ -117,6 +117,18 @@ fn following(observer: bool) -> Learner {
 }
 
 #[test]
+fn a_member_hides_its_history_id_only_if_it_needs_an_election_that_it_cannot_win() {
+    use crate::ids::HistoryId;
+    for (accepted, current, told) in [(9, 3, 0), (9, 5, 7), (5, 3, 7)] {
+        let options = Options { history: HistoryId(7), reported_epoch: Epoch(5), ..options() };
+        let mut learner = Learner::new(options, NOW, false, ServerId(1), Epoch(accepted), Epoch(current), zxid(3, 9));
+        learner.connected(NOW);
+        let [LearnerAction::Send(info)] = &actions(&mut learner)[..] else { panic!("no FOLLOWERINFO") };
+        assert_eq!(crate::wire::quorum::LearnerInfo::decode(info.data.as_deref()).history, HistoryId(told));
+    }
+}
+
+#[test]
 fn registration_carries_the_server_id_and_accepted_epoch() {
     for (observer, kind) in [(false, PacketType::FOLLOWERINFO), (true, PacketType::OBSERVERINFO)] {
         let mut learner = Learner::new(options(), NOW, observer, ServerId(1), Epoch(4), Epoch(3), zxid(3, 9));
