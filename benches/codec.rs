@@ -11,16 +11,16 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use criterion::{Criterion, Throughput};
-use zoo_server::ids::Zxid;
-use zoo_server::wire::acl::AclList;
-use zoo_server::wire::error_code::ErrorCode;
-use zoo_server::wire::header::{RequestHeader, Xid};
-use zoo_server::wire::jute::{Put, Reader};
-use zoo_server::wire::multi::{MultiOp, decode_multi, encode_multi};
-use zoo_server::wire::op::OpCode;
-use zoo_server::wire::request::{CreateRequest, PathWatchRequest, SetDataRequest};
-use zoo_server::wire::response::{put_header_reply, put_reply};
-use zoo_server::wire::stat::Stat;
+use zoo_core::ids::Zxid;
+use zoo_core::wire::acl::AclList;
+use zoo_core::wire::error_code::ErrorCode;
+use zoo_core::wire::header::{RequestHeader, Xid};
+use zoo_core::wire::jute::{Put, Reader};
+use zoo_core::wire::multi::{MultiOp, decode_multi, encode_multi};
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::request::{CreateRequest, PathWatchRequest, SetDataRequest};
+use zoo_core::wire::response::{put_header_reply, put_reply};
+use zoo_core::wire::stat::Stat;
 
 use parts::reads::Reads;
 use parts::{DATA_LEN, path};

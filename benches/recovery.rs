@@ -11,14 +11,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use criterion::{BenchmarkId, Criterion, SamplingMode, Throughput};
-use zoo_server::rt::ring::{self, Ring};
-use zoo_server::storage::core::{Command, LogCore, Options, Report};
-use zoo_server::storage::disk::Disk;
-use zoo_server::storage::image::ImageSource;
-use zoo_server::storage::log::BatchBuilder;
-use zoo_server::storage::recovery;
-use zoo_server::tree::{self, Tree};
-use zoo_server::wire::txn::TxnRecord;
+use zoo_core::storage::core::{Command, LogCore, Options, Report};
+use zoo_core::storage::disk::Disk;
+use zoo_core::storage::image::ImageSource;
+use zoo_core::storage::log::BatchBuilder;
+use zoo_core::storage::recovery;
+use zoo_core::tree::{self, Tree};
+use zoo_core::wire::txn::TxnRecord;
+use zoo_runtime::rt::ring::{self, Ring};
 
 /// The number of records in one group commit.
 const BATCH: usize = 5_000;

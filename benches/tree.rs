@@ -22,9 +22,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use criterion::{BenchmarkId, Criterion, Throughput};
-use zoo_server::storage::image::ImageSource;
-use zoo_server::storage::snapshot::{SNAPSHOT_SLICE_LEN, SnapshotSource};
-use zoo_server::tree::map::{Entry, Heap, Map, Pin, hash_str};
+use zoo_core::storage::image::ImageSource;
+use zoo_core::storage::snapshot::{SNAPSHOT_SLICE_LEN, SnapshotSource};
+use zoo_core::tree::map::{Entry, Heap, Map, Pin, hash_str};
 
 const SIZES: [usize; 2] = [10_000, 1_000_000];
 const DATA_LEN: usize = 100;

@@ -9,7 +9,7 @@ mod parts;
 use std::time::Duration;
 
 use criterion::{BenchmarkId, Criterion, Throughput};
-use zoo_server::watch::{WatchKind, Watcher, WatcherType};
+use zoo_core::watch::{WatchKind, Watcher, WatcherType};
 
 use parts::reads::Watches;
 

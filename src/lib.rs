@@ -90,68 +90,21 @@
 //! - To replace Apache ZooKeeper: [`guide::migrating`] and [`guide::compatibility`].
 //! - To change the code: [`guide::architecture`] and [`guide::contributing`].
 //! - To upgrade: [`guide::changelog`].
-//!
-//! Modules that this documentation does not list are public only for this project's binary, tests and benchmarks. They
-//! may change at any time. To read their documentation, run `cargo doc --no-deps --document-private-items --features
-//! internal-docs --open`.
 
 pub mod client;
 pub mod guide;
 
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod admin;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod cli;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod config;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod election;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod http;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod ids;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod latency;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod pipeline;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod quorum;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod replica;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod rt;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod server;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod session;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod storage;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod time;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod tls;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod tree;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod watch;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod wire;
-#[cfg_attr(not(feature = "internal-docs"), doc(hidden))]
-pub mod zab;
-
 #[doc(inline)]
-pub use client::Client;
+pub use zoo_core::{
+    ids::{SessionId, Zxid},
+    storage::StorageError,
+    time::WallTime,
+    wire::{error_code::ErrorCode, stat::Stat},
+};
 #[doc(inline)]
-pub use config::{ClientSource, client_tls};
+pub use zoo_runtime::{
+    Builder, Client, Ensemble, Error, ErrorKind, Storage, ZookeeperServer,
+    server::node::{ServerFailed, StartError},
+};
 #[doc(inline)]
-pub use ids::{SessionId, Zxid};
-#[doc(inline)]
-pub use server::embedded::{Builder, Ensemble, Error, ErrorKind, Storage, ZookeeperServer};
-#[doc(inline)]
-pub use server::node::{ServerFailed, StartError};
-#[doc(inline)]
-pub use storage::StorageError;
-#[doc(inline)]
-pub use time::WallTime;
-#[doc(inline)]
-pub use wire::{error_code::ErrorCode, stat::Stat};
+pub use zoo_tools::config::{ClientSource, client_tls};

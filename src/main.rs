@@ -1,7 +1,7 @@
-//! Entry point. The implementation is in [`zoo_server::cli`].
+//! The `zoo-server` binary.
 
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    zoo_server::cli::main()
+    zoo_tools::cli::main()
 }

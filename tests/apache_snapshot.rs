@@ -8,10 +8,10 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use zoo_server::ids::Zxid;
-use zoo_server::storage::apache::{Limits, SnapReader, SnapWriter};
-use zoo_server::tree;
-use zoo_server::tree::ephemeral_type::OwnerOptions;
+use zoo_core::ids::Zxid;
+use zoo_core::storage::apache::{Limits, SnapReader, SnapWriter};
+use zoo_core::tree;
+use zoo_core::tree::ephemeral_type::OwnerOptions;
 
 #[test]
 fn apache_reads_what_we_write() {

@@ -8,8 +8,8 @@ mod parts;
 use parts::reads::{Reads, Watches};
 use parts::writes::Writes;
 use parts::zab::Ensemble;
-use zoo_server::watch::WatchKind;
-use zoo_server::wire::op::OpCode;
+use zoo_core::watch::WatchKind;
+use zoo_core::wire::op::OpCode;
 
 const ZNODES: usize = 2_000;
 const TURNS: usize = 100;

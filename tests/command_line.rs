@@ -170,7 +170,7 @@ fn startup_errors_report_problem_location_and_remedy() {
          what to do: use a TCP port, e.g. 2181\n"
     );
     assert_eq!(run(dir.path(), &["run", "--no-such-option"]).0, Some(2));
-    for filter in ["=loud=", "inf", "warn,storge=debug", "zoo_server::storage=debug"] {
+    for filter in ["=loud=", "inf", "warn,storge=debug", "zoo_core::storage=debug"] {
         assert_eq!(run(dir.path(), &["--log-level", filter]).0, Some(2), "{filter}");
     }
 

@@ -12,19 +12,19 @@
 
 use std::collections::BTreeMap;
 
-use zoo_server::ids::{SessionId, Zxid};
-use zoo_server::storage::core::{Command, LogCore, Options, Report};
-use zoo_server::storage::disk::Disk;
-use zoo_server::storage::image::ImageSource;
-use zoo_server::storage::log::{BatchBuilder, LogIndex};
-use zoo_server::storage::recovery::{self, Recovered};
-use zoo_server::storage::sim_disk::SimDisk;
-use zoo_server::time::WallTime;
-use zoo_server::tree::{self, Tree};
-use zoo_server::wire::acl::AclList;
-use zoo_server::wire::error_code::ErrorCode;
-use zoo_server::wire::op::OpCode;
-use zoo_server::wire::txn::{CreateKind, CreateTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
+use zoo_core::ids::{SessionId, Zxid};
+use zoo_core::storage::core::{Command, LogCore, Options, Report};
+use zoo_core::storage::disk::Disk;
+use zoo_core::storage::image::ImageSource;
+use zoo_core::storage::log::{BatchBuilder, LogIndex};
+use zoo_core::storage::recovery::{self, Recovered};
+use zoo_core::storage::sim_disk::SimDisk;
+use zoo_core::time::WallTime;
+use zoo_core::tree::{self, Tree};
+use zoo_core::wire::acl::AclList;
+use zoo_core::wire::error_code::ErrorCode;
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::txn::{CreateKind, CreateTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
 
 /// The number of random disk images that are tested for each power cut.
 const IMAGES: u64 = if cfg!(debug_assertions) { 6 } else { 40 };

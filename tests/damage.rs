@@ -8,24 +8,24 @@
 
 use std::collections::BTreeMap;
 
-use zoo_server::ids::{Epoch, HistoryId, SessionId, Zxid};
-use zoo_server::storage::StorageError;
-use zoo_server::storage::core::{Command, LogCore, Options, Report};
-use zoo_server::storage::disk::{BLOCK_LEN, Disk};
-use zoo_server::storage::dump::{self, LogItem, SnapshotItem};
-use zoo_server::storage::epochs::{COPY_NAMES, EpochChange, Epochs};
-use zoo_server::storage::image::ImageSource;
-use zoo_server::storage::log::format::{frame_field, record_field, segment_field, segment_sequence};
-use zoo_server::storage::log::{BatchBuilder, LogTail};
-use zoo_server::storage::recovery::{self, Recovered};
-use zoo_server::storage::sim_disk::SimDisk;
-use zoo_server::storage::snapshot::format::field as snapshot_field;
-use zoo_server::storage::snapshot::snapshot_zxid;
-use zoo_server::time::WallTime;
-use zoo_server::tree::{self, Tree};
-use zoo_server::wire::acl::AclList;
-use zoo_server::wire::op::OpCode;
-use zoo_server::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader, TxnRecord};
+use zoo_core::ids::{Epoch, HistoryId, SessionId, Zxid};
+use zoo_core::storage::StorageError;
+use zoo_core::storage::core::{Command, LogCore, Options, Report};
+use zoo_core::storage::disk::{BLOCK_LEN, Disk};
+use zoo_core::storage::dump::{self, LogItem, SnapshotItem};
+use zoo_core::storage::epochs::{COPY_NAMES, EpochChange, Epochs};
+use zoo_core::storage::image::ImageSource;
+use zoo_core::storage::log::format::{frame_field, record_field, segment_field, segment_sequence};
+use zoo_core::storage::log::{BatchBuilder, LogTail};
+use zoo_core::storage::recovery::{self, Recovered};
+use zoo_core::storage::sim_disk::SimDisk;
+use zoo_core::storage::snapshot::format::field as snapshot_field;
+use zoo_core::storage::snapshot::snapshot_zxid;
+use zoo_core::time::WallTime;
+use zoo_core::tree::{self, Tree};
+use zoo_core::wire::acl::AclList;
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader, TxnRecord};
 
 type Files = BTreeMap<String, Vec<u8>>;
 type Edit = Box<dyn Fn(&mut Vec<u8>)>;

@@ -1,12 +1,14 @@
-//! Enforces the structure of the crate: a module uses only modules of lower layers. Sources of nondeterminism (clocks,
-//! files, sockets, randomly seeded maps) and `unsafe` appear only in the modules listed here.
+//! Enforces the structure within the crates: a module uses only modules of lower layers. Sources of nondeterminism
+//! (clocks, files, sockets, randomly seeded maps) and `unsafe` appear only in the modules listed here.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
+/// The folders in `src` that hold a crate with code. The root crate only exports their items.
+const CRATES: [&str; 3] = ["core", "runtime", "tools"];
+
 /// Each top-level module and its layer. Keep `src/guide/architecture.md` in sync with this list.
 const LAYERS: &[(&str, u8)] = &[
-    ("guide", 0),
     ("ids", 0),
     ("time", 0),
     ("wire", 1),
@@ -42,7 +44,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     // `storage` is listed because recovery decodes on several threads. Recovery joins the threads in order, so its
     // result does not depend on their timing.
     ("std::thread", &["rt", "client", "server", "http", "cli", "storage"]),
-    ("std::env", &["rt", "cli", "config", "main"]),
+    ("std::env", &["rt", "cli", "config"]),
     ("Instant::now", &["rt", "client", "cli"]),
     ("SystemTime", &["rt", "client", "cli"]),
     ("HashMap::new", &["rt", "server", "cli"]),
@@ -82,38 +84,50 @@ fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// Returns a tuple for each source file: its top-level module, its path relative to `src`, and its text.
+/// Returns a tuple for each source file: its top-level module, its path within its crate, and its text.
 fn source_files() -> Vec<(String, String, String)> {
     let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let mut files = Vec::new();
-    sources(&src, &mut files);
+    for name in CRATES {
+        sources(&src.join(name), &mut files);
+    }
     files.sort();
     files
         .into_iter()
         .map(|path| {
-            let file = path.strip_prefix(&src).expect("the file is in src").to_string_lossy().into_owned();
+            let file: PathBuf = path.strip_prefix(&src).expect("the file is in src").iter().skip(1).collect();
+            let file = file.to_string_lossy().into_owned();
             let module = file.split('/').next().expect("a path has a first part").trim_end_matches(".rs").to_owned();
             (module, file, fs::read_to_string(&path).expect("a source file can be read"))
         })
         .collect()
 }
 
+/// The top-level modules that a line names, as in `crate::a::B` or `zoo_core::{a, b::C}`.
+fn modules_named(line: &str) -> Vec<&str> {
+    let paths = ["crate::", "zoo_core::", "zoo_runtime::"].into_iter().flat_map(|root| line.split(root).skip(1));
+    let items =
+        paths.flat_map(|path| path.strip_prefix('{').map_or_else(|| vec![path], |list| list.split(',').collect()));
+    items
+        .filter_map(|item| item.trim().split(|letter: char| !letter.is_alphanumeric() && letter != '_').next())
+        .collect()
+}
+
 #[test]
 fn modules_use_lower_layers_only() {
+    assert_eq!(modules_named("zoo_core::a::b(c, d); use crate::{e, f::G};"), ["e", "f", "a"]);
     let layer = |module: &str| LAYERS.iter().find(|(name, _)| *name == module).map(|(_, layer)| *layer);
     let mut violations = Vec::new();
     let mut files_seen = 0;
     for (module, file, text) in source_files() {
-        if module == "lib" || module == "main" {
+        if module == "lib" {
             continue;
         }
         files_seen += 1;
         let own = layer(&module).unwrap_or_else(|| panic!("{file}: add module {module} to LAYERS"));
         for (number, line) in product_lines(&text) {
             for (other, other_layer) in LAYERS {
-                let names_it =
-                    line.contains(&format!("crate::{other}::")) || line.contains(&format!("crate::{other};"));
-                if *other != module && names_it && *other_layer >= own {
+                if *other != module && modules_named(&line).contains(other) && *other_layer >= own {
                     violations
                         .push(format!("{file}:{number}: {module} (layer {own}) uses {other} (layer {other_layer})"));
                 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicIsize, Ordering};
 use std::thread;
 
-use zoo_server::tree::map::{Entry, Heap, Map, hash_str};
+use zoo_core::tree::map::{Entry, Heap, Map, hash_str};
 
 struct Counting;
 

@@ -3,19 +3,19 @@
 
 use std::time::Instant;
 
-use zoo_server::ids::{SessionId, Zxid};
-use zoo_server::storage::core::{Command, LogCore, Options, Report};
-use zoo_server::storage::disk::Disk;
-use zoo_server::storage::image::ImageSource;
-use zoo_server::storage::log::BatchBuilder;
-use zoo_server::storage::recovery::{self, Recovered};
-use zoo_server::storage::sim_disk::SimDisk;
-use zoo_server::storage::snapshot::snapshot_name;
-use zoo_server::time::WallTime;
-use zoo_server::tree::Tree;
-use zoo_server::wire::acl::AclList;
-use zoo_server::wire::op::OpCode;
-use zoo_server::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader, TxnRecord};
+use zoo_core::ids::{SessionId, Zxid};
+use zoo_core::storage::core::{Command, LogCore, Options, Report};
+use zoo_core::storage::disk::Disk;
+use zoo_core::storage::image::ImageSource;
+use zoo_core::storage::log::BatchBuilder;
+use zoo_core::storage::recovery::{self, Recovered};
+use zoo_core::storage::sim_disk::SimDisk;
+use zoo_core::storage::snapshot::snapshot_name;
+use zoo_core::time::WallTime;
+use zoo_core::tree::Tree;
+use zoo_core::wire::acl::AclList;
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader, TxnRecord};
 
 const ZNODES: i64 = 1_000_000;
 

@@ -20,11 +20,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use zoo_server::rt::executor::{self, JoinHandle, Options};
-use zoo_server::rt::inbox::{self, Receiver, Sender};
-use zoo_server::rt::limits;
-use zoo_server::rt::listener::{Accepted, Listener};
-use zoo_server::rt::socket::Stream;
+use zoo_runtime::rt::executor::{self, JoinHandle, Options};
+use zoo_runtime::rt::inbox::{self, Receiver, Sender};
+use zoo_runtime::rt::limits;
+use zoo_runtime::rt::listener::{Accepted, Listener};
+use zoo_runtime::rt::socket::Stream;
 
 /// A stall of this length means a lost wake-up, however slow the machine is.
 const STANDSTILL: Duration = Duration::from_secs(20);
@@ -626,8 +626,8 @@ fn churn_leaks_neither_descriptors_nor_memory() {
 /// namespaces.
 #[test]
 fn a_full_disk_is_told_and_room_is_found_again() {
-    use zoo_server::rt::ring::{self, Ring};
-    use zoo_server::storage::disk::{BlockBuf, Completion, Disk, DiskError, FileId, Operation};
+    use zoo_core::storage::disk::{BlockBuf, Completion, Disk, DiskError, FileId, Operation};
+    use zoo_runtime::rt::ring::{self, Ring};
 
     const CHILD: &str = "ZOO_TRIAL_FULL_CHILD";
     const PIECE: usize = 64 * 1024;
@@ -689,8 +689,8 @@ fn a_full_disk_is_told_and_room_is_found_again() {
 /// log thread.
 #[test]
 fn a_lone_durable_write_is_measured() {
-    use zoo_server::rt::ring::{self, Ring};
-    use zoo_server::storage::disk::{BlockBuf, Disk, FileId, Operation};
+    use zoo_core::storage::disk::{BlockBuf, Disk, FileId, Operation};
+    use zoo_runtime::rt::ring::{self, Ring};
 
     const ROUNDS: usize = 300;
     const BLOCK: usize = 4096;

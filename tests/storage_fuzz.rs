@@ -14,14 +14,14 @@ mod files;
 #[path = "fuzz/src/storage.rs"]
 mod targets;
 
-use zoo_server::ids::Zxid;
-use zoo_server::storage::disk::{BLOCK_LEN, BlockBuf};
-use zoo_server::storage::dump;
-use zoo_server::storage::log::format::{frame_field, segment_field};
-use zoo_server::storage::sim_disk::SimDisk;
-use zoo_server::storage::snapshot::format::{SnapshotInfo, SnapshotWriter, field};
-use zoo_server::storage::{DurableTree, DurableTreeOptions};
-use zoo_server::time::WallTime;
+use zoo_core::ids::Zxid;
+use zoo_core::storage::disk::{BLOCK_LEN, BlockBuf};
+use zoo_core::storage::dump;
+use zoo_core::storage::log::format::{frame_field, segment_field};
+use zoo_core::storage::sim_disk::SimDisk;
+use zoo_core::storage::snapshot::format::{SnapshotInfo, SnapshotWriter, field};
+use zoo_core::storage::{DurableTree, DurableTreeOptions};
+use zoo_core::time::WallTime;
 
 /// The number of mutated inputs. A debug build runs fewer, because unoptimized checksums are slow.
 const EXECUTIONS: u64 = if cfg!(debug_assertions) { 4_000 } else { 100_000 };

@@ -13,7 +13,7 @@ const FUNCTION_LINES_MAX: usize = 80;
 /// A module's path, as in `["storage", "log"]`.
 type Module = Vec<String>;
 
-/// The text of every file in `src`, by module.
+/// The text of every file of the three crates in `src`, by module. No two crates have a module of the same name.
 fn sources() -> BTreeMap<Module, String> {
     fn collect(folder: &Path, module: &[String], found: &mut BTreeMap<Module, String>) {
         for entry in fs::read_dir(folder).expect("the folder can be read") {
@@ -28,7 +28,9 @@ fn sources() -> BTreeMap<Module, String> {
         }
     }
     let mut found = BTreeMap::new();
-    collect(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &[], &mut found);
+    for name in ["core", "runtime", "tools"] {
+        collect(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(name), &[], &mut found);
+    }
     assert!(found.len() > 100, "only {} source files were found", found.len());
     found
 }

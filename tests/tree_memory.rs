@@ -5,13 +5,13 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use zoo_server::ids::{SessionId, Zxid};
-use zoo_server::time::WallTime;
-use zoo_server::tree::{Options, Tree};
-use zoo_server::wire::acl::AclList;
-use zoo_server::wire::error_code::ErrorCode;
-use zoo_server::wire::op::OpCode;
-use zoo_server::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
+use zoo_core::ids::{SessionId, Zxid};
+use zoo_core::time::WallTime;
+use zoo_core::tree::{Options, Tree};
+use zoo_core::wire::acl::AclList;
+use zoo_core::wire::error_code::ErrorCode;
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
 
 const BYTES_MAX: usize = 300;
 const ZNODES: usize = 60_000;

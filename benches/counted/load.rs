@@ -6,14 +6,14 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use clap::ValueEnum;
-use zoo_server::ids::{SessionId, Zxid};
-use zoo_server::wire::acl::AclList;
-use zoo_server::wire::connect::{ConnectRequest, PASSWORD_LEN};
-use zoo_server::wire::error_code::ErrorCode;
-use zoo_server::wire::header::{ReplyHeader, RequestHeader, Xid};
-use zoo_server::wire::jute::{Reader, put_frame};
-use zoo_server::wire::op::OpCode;
-use zoo_server::wire::request::{CreateRequest, PathWatchRequest, SetDataRequest};
+use zoo_core::ids::{SessionId, Zxid};
+use zoo_core::wire::acl::AclList;
+use zoo_core::wire::connect::{ConnectRequest, PASSWORD_LEN};
+use zoo_core::wire::error_code::ErrorCode;
+use zoo_core::wire::header::{ReplyHeader, RequestHeader, Xid};
+use zoo_core::wire::jute::{Reader, put_frame};
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::request::{CreateRequest, PathWatchRequest, SetDataRequest};
 
 use super::parts::DATA_LEN;
 

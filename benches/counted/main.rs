@@ -16,8 +16,8 @@ use std::hint::black_box;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use clap::{Parser, Subcommand};
-use zoo_server::watch::WatchKind;
-use zoo_server::wire::op::OpCode;
+use zoo_core::watch::WatchKind;
+use zoo_core::wire::op::OpCode;
 
 use parts::reads::{Reads, Watches};
 use parts::writes::Writes;

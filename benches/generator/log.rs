@@ -6,8 +6,8 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::mpsc;
 
-use zoo_server::rt::limits::spawn_thread;
-use zoo_server::storage::disk::{BLOCK_LEN, BlockBuf};
+use zoo_core::storage::disk::{BLOCK_LEN, BlockBuf};
+use zoo_runtime::rt::limits::spawn_thread;
 
 /// Writes wrap around at this offset.
 const LEN: u64 = 16 << 20;

@@ -21,7 +21,7 @@ use std::process::{Command, ExitCode, Stdio};
 
 use clap::Parser;
 use serde_json::Value;
-use zoo_server::rt::limits::{cores, spawn_thread};
+use zoo_runtime::rt::limits::{cores, spawn_thread};
 
 use log::Log;
 use responder::{BeforeAnswers, Character, Responder};

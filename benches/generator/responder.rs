@@ -8,16 +8,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use zoo_server::ids::{SessionId, Zxid};
-use zoo_server::rt::limits::spawn_thread;
-use zoo_server::rt::poller::Poller;
-use zoo_server::wire::connect::{ConnectResponse, PASSWORD_LEN};
-use zoo_server::wire::error_code::ErrorCode;
-use zoo_server::wire::header::Xid;
-use zoo_server::wire::jute::{Put, put_frame};
-use zoo_server::wire::op::OpCode;
-use zoo_server::wire::response::{put_header_reply, put_reply};
-use zoo_server::wire::stat::Stat;
+use zoo_core::ids::{SessionId, Zxid};
+use zoo_core::wire::connect::{ConnectResponse, PASSWORD_LEN};
+use zoo_core::wire::error_code::ErrorCode;
+use zoo_core::wire::header::Xid;
+use zoo_core::wire::jute::{Put, put_frame};
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::response::{put_header_reply, put_reply};
+use zoo_core::wire::stat::Stat;
+use zoo_runtime::rt::limits::spawn_thread;
+use zoo_runtime::rt::poller::Poller;
 
 /// The load generator ends each path with a key number of this many digits, and starts the znode's data with the same
 /// digits.

@@ -13,14 +13,14 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use zoo_server::ids::Zxid;
-use zoo_server::rt::ring::{self, Durability, Ring};
-use zoo_server::storage::core::{Command, LogCore, Options, Report};
-use zoo_server::storage::disk::{BLOCK_LEN, Completion, Disk, FileId};
-use zoo_server::storage::log::format::{FRAME_HEADER_LEN, FrameLayout, RECORD_HEADER_LEN, segment_name};
-use zoo_server::storage::log::{Batch, BatchBuilder};
-use zoo_server::storage::recovery;
-use zoo_server::storage::snapshot::{SnapshotInfo, SnapshotSource};
+use zoo_core::ids::Zxid;
+use zoo_core::storage::core::{Command, LogCore, Options, Report};
+use zoo_core::storage::disk::{BLOCK_LEN, Completion, Disk, FileId};
+use zoo_core::storage::log::format::{FRAME_HEADER_LEN, FrameLayout, RECORD_HEADER_LEN, segment_name};
+use zoo_core::storage::log::{Batch, BatchBuilder};
+use zoo_core::storage::recovery;
+use zoo_core::storage::snapshot::{SnapshotInfo, SnapshotSource};
+use zoo_runtime::rt::ring::{self, Durability, Ring};
 
 /// The log id used by the benchmarks.
 const LOG_ID: u64 = 0x0be7_c410;

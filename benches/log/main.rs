@@ -15,11 +15,11 @@ use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand, ValueEnum};
 use criterion::{BenchmarkId, Criterion, Throughput};
-use zoo_server::rt::interrupts::core_of_disk;
-use zoo_server::rt::limits::spawn_thread;
-use zoo_server::rt::ring::Durability;
-use zoo_server::storage::core::Options;
-use zoo_server::storage::log::segment_name;
+use zoo_core::storage::core::Options;
+use zoo_core::storage::log::segment_name;
+use zoo_runtime::rt::interrupts::core_of_disk;
+use zoo_runtime::rt::limits::spawn_thread;
+use zoo_runtime::rt::ring::Durability;
 
 use drive::{Log, Measured, Plan, WARM_UP_FRAMES, measure};
 

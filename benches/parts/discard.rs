@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use zoo_server::storage::disk::{Completion, Disk, DiskError, FileEntry, FileId, NameOperation, Operation, Took};
+use zoo_core::storage::disk::{Completion, Disk, DiskError, FileEntry, FileId, NameOperation, Operation, Took};
 
 /// A disk that keeps only the lengths of its files. Submitted operations complete at once, and the next call to `wait`
 /// returns their completions.

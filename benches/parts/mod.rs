@@ -8,12 +8,12 @@ pub mod reads;
 pub mod writes;
 pub mod zab;
 
-use zoo_server::ids::{SessionId, Zxid};
-use zoo_server::time::WallTime;
-use zoo_server::tree::{self, Tree};
-use zoo_server::wire::acl::AclList;
-use zoo_server::wire::op::OpCode;
-use zoo_server::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
+use zoo_core::ids::{SessionId, Zxid};
+use zoo_core::time::WallTime;
+use zoo_core::tree::{self, Tree};
+use zoo_core::wire::acl::AclList;
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
 
 /// Bytes of data in each znode.
 pub const DATA_LEN: usize = 100;

@@ -1,17 +1,17 @@
 //! The work that a shard does between reading from a socket and writing to it: serving reads, and firing watches for a
 //! published change.
 
-use zoo_server::ids::{SessionId, Zxid};
-use zoo_server::pipeline::auth;
-use zoo_server::pipeline::read::{Asker, answer};
-use zoo_server::tree::Version;
-use zoo_server::watch::{Tables, WatchKind, WatchTable, Watcher};
-use zoo_server::wire::error_code::ErrorCode;
-use zoo_server::wire::header::{RequestHeader, Xid};
-use zoo_server::wire::jute::{Reader, put_frame};
-use zoo_server::wire::op::OpCode;
-use zoo_server::wire::request::PathWatchRequest;
-use zoo_server::wire::watch_event::{EventType, put_event_frame};
+use zoo_core::ids::{SessionId, Zxid};
+use zoo_core::pipeline::auth;
+use zoo_core::pipeline::read::{Asker, answer};
+use zoo_core::tree::Version;
+use zoo_core::watch::{Tables, WatchKind, WatchTable, Watcher};
+use zoo_core::wire::error_code::ErrorCode;
+use zoo_core::wire::header::{RequestHeader, Xid};
+use zoo_core::wire::jute::{Reader, put_frame};
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::request::PathWatchRequest;
+use zoo_core::wire::watch_event::{EventType, put_event_frame};
 
 use super::{Numbers, path, tree_of};
 

@@ -3,21 +3,21 @@
 
 use std::time::Duration;
 
-use zoo_server::ids::{ServerId, SessionId};
-use zoo_server::pipeline::{self, Pipeline};
-use zoo_server::replica::Replica;
-use zoo_server::replica::batch::ReplyKind;
-use zoo_server::replica::event::{Action, Event, Now, Options};
-use zoo_server::replica::message::{Connect, ConnectionId, ShardBatch, ShardItem, ToShard, Write};
-use zoo_server::session::{Sessions, first_id};
-use zoo_server::storage::core::{self, LogCore, Report};
-use zoo_server::storage::disk::Disk;
-use zoo_server::storage::recovery;
-use zoo_server::time::Instant;
-use zoo_server::wire::header::{RequestHeader, Xid};
-use zoo_server::wire::jute::{Reader, put_frame};
-use zoo_server::wire::op::OpCode;
-use zoo_server::wire::request::SetDataRequest;
+use zoo_core::ids::{ServerId, SessionId};
+use zoo_core::pipeline::{self, Pipeline};
+use zoo_core::replica::Replica;
+use zoo_core::replica::batch::ReplyKind;
+use zoo_core::replica::event::{Action, Event, Now, Options};
+use zoo_core::replica::message::{Connect, ConnectionId, ShardBatch, ShardItem, ToShard, Write};
+use zoo_core::session::{Sessions, first_id};
+use zoo_core::storage::core::{self, LogCore, Report};
+use zoo_core::storage::disk::Disk;
+use zoo_core::storage::recovery;
+use zoo_core::time::Instant;
+use zoo_core::wire::header::{RequestHeader, Xid};
+use zoo_core::wire::jute::{Reader, put_frame};
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::request::SetDataRequest;
 
 use super::discard::Discard;
 use super::{DATA_LEN, Numbers, WALL, path, tree_of};
@@ -169,7 +169,7 @@ impl Writes {
 }
 
 thread_local! {
-    static NOBODY: std::sync::Arc<[zoo_server::wire::acl::Id<'static>]> = Vec::new().into();
+    static NOBODY: std::sync::Arc<[zoo_core::wire::acl::Id<'static>]> = Vec::new().into();
 }
 
 fn now() -> Now {

@@ -5,13 +5,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use zoo_server::ids::{Epoch, ServerId, SessionId, Zxid};
-use zoo_server::quorum::Membership;
-use zoo_server::time::Instant;
-use zoo_server::wire::op::OpCode;
-use zoo_server::wire::quorum::{PacketReader, QuorumPacket};
-use zoo_server::wire::txn::{Txn, TxnHeader, TxnRecord};
-use zoo_server::zab::{
+use zoo_core::ids::{Epoch, ServerId, SessionId, Zxid};
+use zoo_core::quorum::Membership;
+use zoo_core::time::Instant;
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::quorum::{PacketReader, QuorumPacket};
+use zoo_core::wire::txn::{Txn, TxnHeader, TxnRecord};
+use zoo_core::zab::{
     History, HistoryOptions, Leader, LeaderAction, LeaderPhase, Learner, LearnerAction, LinkId, Options, Settings,
 };
 

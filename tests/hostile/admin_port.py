@@ -16,7 +16,7 @@ from tests.lib.servers import Server
 
 # Kubernetes' default timeout. A probe may take this much longer than without an attack.
 PROBE_DELAY_MAX = 1.0
-# The server's limits (src/http).
+# The server's limits (src/tools/http).
 CONNECTIONS_MAX, REQUESTS_MAX = 128, 1000
 EPHEMERAL = 1
 PATHS = ("/health/live", "/health/ready", "/metrics", "/commands/monitor", "/commands/stats", "/console/api/overview", "/")

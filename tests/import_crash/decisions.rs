@@ -5,9 +5,9 @@ use std::io::Read;
 use std::ops::Range;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 
-use zoo_server::ids::Zxid;
-use zoo_server::storage::apache::{Limits, read_snapshot};
-use zoo_server::tree;
+use zoo_core::ids::Zxid;
+use zoo_core::storage::apache::{Limits, read_snapshot};
+use zoo_core::tree;
 
 use crate::site::{Apache, Site};
 

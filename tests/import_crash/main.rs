@@ -8,13 +8,13 @@ mod trace;
 use std::io::{self, Write};
 
 use site::{Apache, Site, State, small_segments};
-use zoo_server::ids::{Epoch, Zxid};
-use zoo_server::storage::apache::folder;
-use zoo_server::storage::apache::import::{Import, epochs_of, install};
-use zoo_server::storage::apache::origin::{self, Decision, OwnEnd, Standing};
-use zoo_server::storage::epochs::Epochs;
-use zoo_server::storage::sim_disk::SimDisk;
-use zoo_server::storage::{StorageError, recovery};
+use zoo_core::ids::{Epoch, Zxid};
+use zoo_core::storage::apache::folder;
+use zoo_core::storage::apache::import::{Import, epochs_of, install};
+use zoo_core::storage::apache::origin::{self, Decision, OwnEnd, Standing};
+use zoo_core::storage::epochs::Epochs;
+use zoo_core::storage::sim_disk::SimDisk;
+use zoo_core::storage::{StorageError, recovery};
 
 fn figure(name: &str, cuts: usize) {
     assert!(cuts > 10, "{name}: only {cuts} power cuts");

@@ -9,13 +9,13 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use tempfile::TempDir;
-use zoo_server::ids::Zxid;
-use zoo_server::rt::ring::{self, Ring};
-use zoo_server::storage::apache::export::{Target, export};
-use zoo_server::storage::disk::Disk;
-use zoo_server::storage::sim_disk::SimDisk;
-use zoo_server::storage::{DurableTree, DurableTreeOptions, recovery};
-use zoo_server::time::WallTime;
+use zoo_core::ids::Zxid;
+use zoo_core::storage::apache::export::{Target, export};
+use zoo_core::storage::disk::Disk;
+use zoo_core::storage::sim_disk::SimDisk;
+use zoo_core::storage::{DurableTree, DurableTreeOptions, recovery};
+use zoo_core::time::WallTime;
+use zoo_runtime::rt::ring::{self, Ring};
 
 use crate::trace::Image;
 

@@ -4,10 +4,10 @@
 
 use std::sync::Arc;
 
-use zoo_server::ids::ServerId;
-use zoo_server::quorum::Membership;
-use zoo_server::server::PeerView;
-use zoo_server::server::options::EnsembleOptions;
+use zoo_core::ids::ServerId;
+use zoo_core::quorum::Membership;
+use zoo_runtime::server::PeerView;
+use zoo_runtime::server::options::EnsembleOptions;
 
 use crate::files::Configurations;
 use crate::network::server_id;

@@ -11,22 +11,22 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use zoo_server::ids::{Epoch, ServerId, Zxid};
-use zoo_server::pipeline::{self, CONFIG_PATH, Pipeline};
-use zoo_server::quorum::Membership;
-use zoo_server::replica::event::{Action, DialId, Event, Options};
-use zoo_server::replica::message::Standing;
-use zoo_server::replica::{EnsembleOptions, Replica};
-use zoo_server::session::{Sessions, first_id};
-use zoo_server::storage::core::{LogCore, Report};
-use zoo_server::storage::disk::Disk;
-use zoo_server::storage::recovery;
-use zoo_server::storage::sim_disk::SimDisk;
-use zoo_server::wire::election::{NOTIFICATION_VERSION, Notification, ServerState};
-use zoo_server::wire::op::OpCode;
-use zoo_server::wire::quorum::{PROTOCOL_VERSION, PacketType, QuorumPacket};
-use zoo_server::wire::txn::Txn;
-use zoo_server::zab::History;
+use zoo_core::ids::{Epoch, ServerId, Zxid};
+use zoo_core::pipeline::{self, CONFIG_PATH, Pipeline};
+use zoo_core::quorum::Membership;
+use zoo_core::replica::event::{Action, DialId, Event, Options};
+use zoo_core::replica::message::Standing;
+use zoo_core::replica::{EnsembleOptions, Replica};
+use zoo_core::session::{Sessions, first_id};
+use zoo_core::storage::core::{LogCore, Report};
+use zoo_core::storage::disk::Disk;
+use zoo_core::storage::recovery;
+use zoo_core::storage::sim_disk::SimDisk;
+use zoo_core::wire::election::{NOTIFICATION_VERSION, Notification, ServerState};
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::quorum::{PROTOCOL_VERSION, PacketType, QuorumPacket};
+use zoo_core::wire::txn::Txn;
+use zoo_core::zab::History;
 
 use crate::clock::Clock;
 use crate::cuts::old_version;

@@ -13,20 +13,20 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use zoo_server::ids::{SessionId, Zxid};
-use zoo_server::wire::acl::AclList;
-use zoo_server::wire::connect::{ConnectRequest, ConnectResponse};
-use zoo_server::wire::error_code::ErrorCode;
-use zoo_server::wire::header::{ReplyHeader, RequestHeader, Xid};
-use zoo_server::wire::jute::{Put, Reader};
-use zoo_server::wire::multi::{MultiOp, encode_multi};
-use zoo_server::wire::op::OpCode;
-use zoo_server::wire::request::{
+use zoo_core::ids::{SessionId, Zxid};
+use zoo_core::wire::acl::AclList;
+use zoo_core::wire::connect::{ConnectRequest, ConnectResponse};
+use zoo_core::wire::error_code::ErrorCode;
+use zoo_core::wire::header::{ReplyHeader, RequestHeader, Xid};
+use zoo_core::wire::jute::{Put, Reader};
+use zoo_core::wire::multi::{MultiOp, encode_multi};
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::request::{
     CreateRequest, PathKindRequest, PathVersionRequest, PathWatchRequest, ReconfigRequest, SetDataRequest,
     SetWatchesRequest,
 };
-use zoo_server::wire::stat::Stat;
-use zoo_server::wire::watch_event::{EventType, decode_event};
+use zoo_core::wire::stat::Stat;
+use zoo_core::wire::watch_event::{EventType, decode_event};
 
 use crate::ledger::Ledger;
 use crate::linear::{Call, What};
@@ -710,7 +710,7 @@ impl Client {
         sight: &mut Sight<'_>,
     ) -> Result<(), String> {
         let (op, path, zxid, err) = (pending.op, &*pending.path, header.zxid, header.err);
-        let undecodable = |error: zoo_server::wire::jute::DecodeError| error.to_string();
+        let undecodable = |error: zoo_core::wire::jute::DecodeError| error.to_string();
         let is_read = matches!(op, OpCode::GET_DATA | OpCode::EXISTS | OpCode::GET_CHILDREN2);
         if is_read {
             if zxid < self.floor {

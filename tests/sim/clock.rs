@@ -1,7 +1,7 @@
 //! The clocks of a server, which differ from true time.
 
-use zoo_server::replica::event::Now;
-use zoo_server::time::{Instant, WallTime};
+use zoo_core::replica::event::Now;
+use zoo_core::time::{Instant, WallTime};
 
 /// A server's monotonic clock and wall clock. Both follow the simulator's true time, but with a rate error and an
 /// offset.

@@ -8,9 +8,9 @@
 
 use std::sync::Arc;
 
-use zoo_server::ids::{Epoch, Zxid};
-use zoo_server::quorum::Membership;
-use zoo_server::replica::message::Standing;
+use zoo_core::ids::{Epoch, Zxid};
+use zoo_core::quorum::Membership;
+use zoo_core::replica::message::Standing;
 
 use crate::files::Configurations;
 use crate::ledger::Ledger;

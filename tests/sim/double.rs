@@ -16,13 +16,13 @@
 
 use std::collections::VecDeque;
 
-use zoo_server::ids::{SessionId, Zxid};
-use zoo_server::wire::connect::{ConnectRequest, ConnectResponse};
-use zoo_server::wire::error_code::ErrorCode;
-use zoo_server::wire::header::{ReplyHeader, RequestHeader, Xid};
-use zoo_server::wire::jute::{Put, Reader};
-use zoo_server::wire::op::OpCode;
-use zoo_server::wire::request::PathWatchRequest;
+use zoo_core::ids::{SessionId, Zxid};
+use zoo_core::wire::connect::{ConnectRequest, ConnectResponse};
+use zoo_core::wire::error_code::ErrorCode;
+use zoo_core::wire::header::{ReplyHeader, RequestHeader, Xid};
+use zoo_core::wire::jute::{Put, Reader};
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::request::PathWatchRequest;
 
 use crate::client::Link;
 use crate::network::{End, StreamId};

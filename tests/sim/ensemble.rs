@@ -3,17 +3,17 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use zoo_server::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};
-use zoo_server::pipeline::CONFIG_PATH;
-use zoo_server::quorum::{ChangeRules, Membership};
-use zoo_server::replica::EnsembleOptions;
-use zoo_server::replica::event::{DialId, Event, LinkId};
-use zoo_server::storage::apache::SnapWriter;
-use zoo_server::storage::log::read_between;
-use zoo_server::tree::Version;
-use zoo_server::wire::quorum::put_committed;
-use zoo_server::wire::quorum::{LearnerInfo, PacketType, QuorumPacket};
-use zoo_server::zab::{self, HistoryOptions};
+use zoo_core::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};
+use zoo_core::pipeline::CONFIG_PATH;
+use zoo_core::quorum::{ChangeRules, Membership};
+use zoo_core::replica::EnsembleOptions;
+use zoo_core::replica::event::{DialId, Event, LinkId};
+use zoo_core::storage::apache::SnapWriter;
+use zoo_core::storage::log::read_between;
+use zoo_core::tree::Version;
+use zoo_core::wire::quorum::put_committed;
+use zoo_core::wire::quorum::{LearnerInfo, PacketType, QuorumPacket};
+use zoo_core::zab::{self, HistoryOptions};
 
 use crate::cuts::own_membership;
 use crate::network::{End, server_id};
@@ -91,9 +91,7 @@ impl World {
         let bytes = slot.waiting.take().expect("presence was just checked");
         slot.sent = Some(bytes.clone());
         self.network.electors.insert((from.min(to), from.max(to)));
-        self.trace(|| {
-            format!("vote of {from} to {to}: {:?}", zoo_server::wire::election::Notification::decode(&bytes))
-        });
+        self.trace(|| format!("vote of {from} to {to}: {:?}", zoo_core::wire::election::Notification::decode(&bytes)));
         self.tell_replica(to, Event::Notification { from: server_id(from), bytes: bytes.to_vec() });
     }
 

@@ -9,10 +9,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use zoo_server::ids::Zxid;
-use zoo_server::storage::is_beside_snapshots;
-use zoo_server::storage::sim_disk::SimDisk;
-use zoo_server::storage::snapshot::format::snapshot_zxid;
+use zoo_core::ids::Zxid;
+use zoo_core::storage::is_beside_snapshots;
+use zoo_core::storage::sim_disk::SimDisk;
+use zoo_core::storage::snapshot::format::snapshot_zxid;
 
 use crate::ledger::Ledger;
 use crate::network::{Machine, server_id};

@@ -1,11 +1,11 @@
-//! A server's configuration files, written in the same order as in `src/config/dynamic.rs`: write the proposed
+//! A server's configuration files, written in the same order as in `src/tools/config/dynamic.rs`: write the proposed
 //! configuration, write the committed one, remove the proposed one. A process can crash between any two steps, and a
 //! folder can reject all writes for a while. Some runs also write the real files ([`crate::folder`]).
 
 use std::sync::Arc;
 
-use zoo_server::quorum::Membership;
-use zoo_server::replica::event::Event;
+use zoo_core::quorum::Membership;
+use zoo_core::replica::event::Event;
 
 use crate::ledger::Ledger;
 use crate::network::server_id;

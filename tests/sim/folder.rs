@@ -8,11 +8,11 @@ use std::fs;
 use std::path::PathBuf;
 
 use tempfile::TempDir;
-use zoo_server::admin::status::EnvironmentStatus;
-use zoo_server::config::{self, Machine, Source, Start};
-use zoo_server::quorum::Membership;
-use zoo_server::server::options::EnsembleOptions;
-use zoo_server::time::Instant;
+use zoo_core::quorum::Membership;
+use zoo_core::time::Instant;
+use zoo_runtime::admin::status::EnvironmentStatus;
+use zoo_runtime::server::options::EnsembleOptions;
+use zoo_tools::config::{self, Machine, Source, Start};
 
 use crate::cuts::own_membership;
 use crate::ensemble::{INIT_LIMIT, SYNC_LIMIT};

@@ -12,11 +12,11 @@
 
 use std::collections::BTreeMap;
 
-use zoo_server::ids::{SessionId, Zxid};
-use zoo_server::wire::connect::ConnectResponse;
-use zoo_server::wire::error_code::ErrorCode;
-use zoo_server::wire::header::{ReplyHeader, Xid};
-use zoo_server::wire::jute::Reader;
+use zoo_core::ids::{SessionId, Zxid};
+use zoo_core::wire::connect::ConnectResponse;
+use zoo_core::wire::error_code::ErrorCode;
+use zoo_core::wire::header::{ReplyHeader, Xid};
+use zoo_core::wire::jute::Reader;
 
 use crate::network::StreamId;
 use crate::shard::Said;

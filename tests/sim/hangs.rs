@@ -1,5 +1,5 @@
 //! Makes disks hang in a write or in a sync, and tests the production code that counts slow disk operations
-//! (`zoo_server::server::disk_watch`). The calls mirror `src/server/log_thread.rs` and `src/server/replica_shell`. The
+//! (`zoo_runtime::server::disk_watch`). The calls mirror `src/runtime/server/log_thread.rs` and `src/runtime/server/replica_shell`. The
 //! checks are:
 //!
 //! - a slow append to the log is counted by the time it completes, whether its write or its sync was slow;
@@ -11,11 +11,11 @@
 
 use std::time::Duration;
 
-use zoo_server::ids::Zxid;
-use zoo_server::server::disk_watch::{DiskWatch, HangWatch, SlowOperations};
-use zoo_server::storage::core::LogCore;
-use zoo_server::storage::disk::Took;
-use zoo_server::time::Instant;
+use zoo_core::ids::Zxid;
+use zoo_core::storage::core::LogCore;
+use zoo_core::storage::disk::Took;
+use zoo_core::time::Instant;
+use zoo_runtime::server::disk_watch::{DiskWatch, HangWatch, SlowOperations};
 
 use crate::random::Random;
 

@@ -1,6 +1,6 @@
-//! A server's lease, as in `src/server/shard/lease.rs`: shards process client requests only while the lease is valid.
+//! A server's lease, as in `src/runtime/server/shard/lease.rs`: shards process client requests only while the lease is valid.
 
-use zoo_server::time::Instant;
+use zoo_core::time::Instant;
 
 use crate::plan::Sabotage;
 use crate::shard::Shard;

@@ -14,12 +14,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use zoo_server::ids::{Epoch, SessionId, Zxid};
-use zoo_server::quorum::Membership;
-use zoo_server::tree::View;
-use zoo_server::wire::error_code::ErrorCode;
-use zoo_server::wire::op::OpCode;
-use zoo_server::wire::txn::{Txn, TxnRecord};
+use zoo_core::ids::{Epoch, SessionId, Zxid};
+use zoo_core::quorum::Membership;
+use zoo_core::tree::View;
+use zoo_core::wire::error_code::ErrorCode;
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::txn::{Txn, TxnRecord};
 
 use crate::double::FIRST_XID;
 use crate::handles::Handles;

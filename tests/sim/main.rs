@@ -5,7 +5,7 @@
 //! [`network`]. A session may have several connections at once ([`double`]).
 //!
 //! The module [`faults`] injects the faults listed in [`plan::Fault`]. Their effects are described in the documentation
-//! of each simulated part, and in `zoo_server::storage::sim_disk`.
+//! of each simulated part, and in `zoo_core::storage::sim_disk`.
 //!
 //! Several checkers watch the run. [`ledger`] and [`model`] check the servers, [`client`] checks the responses, and
 //! [`linear`] checks linearizability. The module [`handles`] checks that ended or moved sessions get no responses.

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use zoo_server::ids::{SessionId, Zxid};
-use zoo_server::session::ENDING_MS;
-use zoo_server::tree::View;
-use zoo_server::wire::stat::Stat;
-use zoo_server::wire::txn::{CreateKind, Txn, TxnHeader};
+use zoo_core::ids::{SessionId, Zxid};
+use zoo_core::session::ENDING_MS;
+use zoo_core::tree::View;
+use zoo_core::wire::stat::Stat;
+use zoo_core::wire::txn::{CreateKind, Txn, TxnHeader};
 
 /// A znode at some moment.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -15,8 +15,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use zoo_server::ids::ServerId;
-use zoo_server::replica::event::{DialId, LinkId};
+use zoo_core::ids::ServerId;
+use zoo_core::replica::event::{DialId, LinkId};
 
 /// The index of a simulated machine. The servers have the lowest indexes, followed by the clients and then the doubles.
 /// A double is a second handle of a client's session.

@@ -2,7 +2,7 @@
 //! frequency. Each seed also disables some features. The runs thereby reach corner cases that a uniform mix of all
 //! features would miss.
 
-use zoo_server::ids::Zxid;
+use zoo_core::ids::Zxid;
 
 use crate::cuts::old_version;
 use crate::kept;

@@ -3,7 +3,7 @@
 //!
 //! The client runs on its server's machine, so its connection has socket buffers but no delay. The production
 //! [`BackPressure`] decides when the shard reads from the socket. The simulated shard calls it in the same order as
-//! `src/server/shard/serve.rs` does.
+//! `src/runtime/server/shard/serve.rs` does.
 //!
 //! The two shards differ in one way. When a full socket accepts responses again, the real shard treats that as a
 //! heartbeat from the client. The simulated shard does not, because a real socket may take a long time to accept more
@@ -11,13 +11,13 @@
 
 use std::collections::VecDeque;
 
-use zoo_server::ids::{SessionId, Zxid};
-use zoo_server::server::back_pressure::BackPressure;
-use zoo_server::wire::connect::ConnectRequest;
-use zoo_server::wire::header::{ReplyHeader, RequestHeader, Xid};
-use zoo_server::wire::jute::Reader;
-use zoo_server::wire::op::OpCode;
-use zoo_server::wire::request::PathWatchRequest;
+use zoo_core::ids::{SessionId, Zxid};
+use zoo_core::wire::connect::ConnectRequest;
+use zoo_core::wire::header::{ReplyHeader, RequestHeader, Xid};
+use zoo_core::wire::jute::Reader;
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::request::PathWatchRequest;
+use zoo_runtime::server::back_pressure::BackPressure;
 
 use crate::network::{Life, StreamId};
 use crate::plan::Probe;

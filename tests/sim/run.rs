@@ -5,8 +5,8 @@ use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Once;
 
-use zoo_server::ids::Zxid;
-use zoo_server::replica::message::Standing;
+use zoo_core::ids::Zxid;
+use zoo_core::replica::message::Standing;
 
 use crate::apache;
 use crate::linear;

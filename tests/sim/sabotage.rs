@@ -15,17 +15,17 @@
 //!   All servers also get the same history id. Different ids would let that server notice that its data is not the
 //!   leader's.
 
-use zoo_server::ids::Zxid;
-use zoo_server::replica::event::{Event, LinkId, Reloaded};
-use zoo_server::replica::message::Standing;
-use zoo_server::storage::StorageError;
-use zoo_server::storage::core::{Command, LogCore, Report};
-use zoo_server::storage::disk::{Disk, Took};
-use zoo_server::storage::log::Batch;
-use zoo_server::storage::recovery;
-use zoo_server::storage::sim_disk::SimDisk;
-use zoo_server::wire::quorum::{PacketReader, PacketType, QuorumPacket};
-use zoo_server::wire::txn::{Txn, TxnRecord};
+use zoo_core::ids::Zxid;
+use zoo_core::replica::event::{Event, LinkId, Reloaded};
+use zoo_core::replica::message::Standing;
+use zoo_core::storage::StorageError;
+use zoo_core::storage::core::{Command, LogCore, Report};
+use zoo_core::storage::disk::{Disk, Took};
+use zoo_core::storage::log::Batch;
+use zoo_core::storage::recovery;
+use zoo_core::storage::sim_disk::SimDisk;
+use zoo_core::wire::quorum::{PacketReader, PacketType, QuorumPacket};
+use zoo_core::wire::txn::{Txn, TxnRecord};
 
 use crate::plan::Sabotage;
 use crate::world::{Due, World};
@@ -126,7 +126,7 @@ fn one_path_less(data: &[u8]) -> Option<Vec<u8>> {
 
 fn truncated(
     disk: &mut SimDisk,
-    storage: zoo_server::storage::core::Options,
+    storage: zoo_core::storage::core::Options,
     options: &recovery::Options,
     to: Zxid,
 ) -> Result<Option<Reloaded>, StorageError> {

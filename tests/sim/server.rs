@@ -2,12 +2,12 @@
 //! [`Replica`], the real [`LogCore`] and the shards of [`crate::shard`]. Each of them is scheduled separately, as if it
 //! had its own thread.
 //!
-//! This file does what `src/server/replica_shell` and `src/server/log_thread.rs` do, without threads.
+//! This file does what `src/runtime/server/replica_shell` and `src/runtime/server/log_thread.rs` do, without threads.
 //!
 //! Fault model:
 //! - A process can crash between any two steps: handling an event, performing an action, a step of the log core, a disk
 //!   completion. After a kill, all written data survives. After a power cut, synced data survives, plus any subset of
-//!   the other sectors, names and lengths (`zoo_server::storage::sim_disk`).
+//!   the other sectors, names and lengths (`zoo_core::storage::sim_disk`).
 //! - A process can be suspended for longer than any timeout. Messages sent to it meanwhile are queued.
 //! - A disk can be slow, be full for a while, or corrupt a file. If corruption prevents a start, the operator wipes the
 //!   server. A write or a sync can also fail. The process then exits, and writes in flight may or may not survive.
@@ -17,25 +17,25 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use zoo_server::ids::{Epoch, HistoryId, SessionId, Zxid};
-use zoo_server::pipeline::{self, Pipeline};
-use zoo_server::replica::Replica;
-use zoo_server::replica::event::{Action, DialId, Event, LinkId, Options};
-use zoo_server::replica::message::{Standing, ToShard};
-use zoo_server::server::options::ConfigStore;
-use zoo_server::session::{Sessions, first_id};
-use zoo_server::storage::StorageError;
-use zoo_server::storage::core::{Command, LogCore, Report};
-use zoo_server::storage::disk::{Disk, DiskError};
-use zoo_server::storage::epochs::EpochChange;
-use zoo_server::storage::log::{Batch, BatchBuilder, LogIndex};
-use zoo_server::storage::recovery;
-use zoo_server::storage::sim_disk::SimDisk;
-use zoo_server::time::{Instant, WallTime};
-use zoo_server::wire::acl::AclList;
-use zoo_server::wire::op::OpCode;
-use zoo_server::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader, TxnRecord};
-use zoo_server::zab::History;
+use zoo_core::ids::{Epoch, HistoryId, SessionId, Zxid};
+use zoo_core::pipeline::{self, Pipeline};
+use zoo_core::replica::Replica;
+use zoo_core::replica::event::{Action, DialId, Event, LinkId, Options};
+use zoo_core::replica::message::{Standing, ToShard};
+use zoo_core::session::{Sessions, first_id};
+use zoo_core::storage::StorageError;
+use zoo_core::storage::core::{Command, LogCore, Report};
+use zoo_core::storage::disk::{Disk, DiskError};
+use zoo_core::storage::epochs::EpochChange;
+use zoo_core::storage::log::{Batch, BatchBuilder, LogIndex};
+use zoo_core::storage::recovery;
+use zoo_core::storage::sim_disk::SimDisk;
+use zoo_core::time::{Instant, WallTime};
+use zoo_core::wire::acl::AclList;
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader, TxnRecord};
+use zoo_core::zab::History;
+use zoo_runtime::server::options::ConfigStore;
 
 use crate::addresses::Addresses;
 use crate::apache::RECORD_LEN_MAX;
@@ -241,8 +241,8 @@ impl World {
         }
     }
 
-    pub fn storage_options(&self) -> zoo_server::storage::core::Options {
-        zoo_server::storage::core::Options {
+    pub fn storage_options(&self) -> zoo_core::storage::core::Options {
+        zoo_core::storage::core::Options {
             segment_len: self.plan.segment_len,
             record_len_max: RECORD_LEN_MAX,
             force_sync: true,

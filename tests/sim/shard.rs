@@ -1,5 +1,5 @@
 //! A shard without sockets. It handles client frames and replica messages with the same sequence of calls as
-//! `src/server/shard`. The corresponding code there is `request.rs`, `handshake.rs` and `publish.rs`, plus the ticker
+//! `src/runtime/server/shard`. The corresponding code there is `request.rs`, `handshake.rs` and `publish.rs`, plus the ticker
 //! and the function `stand` in `mod.rs`. If you change the order of operations in one shard implementation, change it
 //! in the other too.
 //!
@@ -11,21 +11,21 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use zoo_server::ids::SessionId;
-use zoo_server::pipeline::{self, auth, read};
-use zoo_server::replica::batch::{Published, Reply, ReplyKind, Segment};
-use zoo_server::replica::message::{Connect, ConnectionId, ShardBatch, ShardItem, Standing, ToShard, Write};
-use zoo_server::time::Instant;
-use zoo_server::tree::{Change, Version};
-use zoo_server::watch::{WatchTable, Watcher};
-use zoo_server::wire::acl::Id;
-use zoo_server::wire::connect::{ConnectRequest, ConnectResponse, PASSWORD_LEN, Password};
-use zoo_server::wire::error_code::ErrorCode;
-use zoo_server::wire::header::{RequestHeader, Xid};
-use zoo_server::wire::jute::{Reader, put_frame};
-use zoo_server::wire::op::OpCode;
-use zoo_server::wire::response::put_header_reply;
-use zoo_server::wire::watch_event::put_event_frame;
+use zoo_core::ids::SessionId;
+use zoo_core::pipeline::{self, auth, read};
+use zoo_core::replica::batch::{Published, Reply, ReplyKind, Segment};
+use zoo_core::replica::message::{Connect, ConnectionId, ShardBatch, ShardItem, Standing, ToShard, Write};
+use zoo_core::time::Instant;
+use zoo_core::tree::{Change, Version};
+use zoo_core::watch::{WatchTable, Watcher};
+use zoo_core::wire::acl::Id;
+use zoo_core::wire::connect::{ConnectRequest, ConnectResponse, PASSWORD_LEN, Password};
+use zoo_core::wire::error_code::ErrorCode;
+use zoo_core::wire::header::{RequestHeader, Xid};
+use zoo_core::wire::jute::{Reader, put_frame};
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::response::put_header_reply;
+use zoo_core::wire::watch_event::put_event_frame;
 
 use crate::network::StreamId;
 

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use zoo_server::ids::{Epoch, ServerId, Zxid};
-use zoo_server::replica::event::{DialId, Event, LinkId};
+use zoo_core::ids::{Epoch, ServerId, Zxid};
+use zoo_core::replica::event::{DialId, Event, LinkId};
 
 use crate::client::{Client, Link, Sight, Wish};
 use crate::clock::Clock;

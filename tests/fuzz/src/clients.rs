@@ -12,26 +12,26 @@
 
 use std::collections::BTreeMap;
 
-use zoo_server::ids::{ServerId, SessionId, Zxid};
-use zoo_server::pipeline::auth::{self, add_identity, authenticate, ip_identity};
-use zoo_server::pipeline::read::{Asker, answer, is_read};
-use zoo_server::pipeline::{self, Done, Options, Pipeline, Reopened, Request, Sink};
-use zoo_server::session::{Owner, Sessions, check_password, first_id};
-use zoo_server::time::{Instant, WallTime};
-use zoo_server::tree::{self, Change, Tree, View};
-use zoo_server::watch::{WatchTable, Watcher};
-use zoo_server::wire::acl::{AclList, Id};
-use zoo_server::wire::connect::{ConnectRequest, ConnectResponse, PASSWORD_LEN};
-use zoo_server::wire::error_code::ErrorCode;
-use zoo_server::wire::header::{ReplyHeader, RequestHeader, Xid};
-use zoo_server::wire::jute::{DecodeError, Reader, put_frame};
-use zoo_server::wire::multi::MultiHeader;
-use zoo_server::wire::op::OpCode;
-use zoo_server::wire::request::AuthRequest;
-use zoo_server::wire::response::put_header_reply;
-use zoo_server::wire::stat::Stat;
-use zoo_server::wire::txn::{Txn, TxnRecord};
-use zoo_server::wire::watch_event::{decode_event, put_event_frame};
+use zoo_core::ids::{ServerId, SessionId, Zxid};
+use zoo_core::pipeline::auth::{self, add_identity, authenticate, ip_identity};
+use zoo_core::pipeline::read::{Asker, answer, is_read};
+use zoo_core::pipeline::{self, Done, Options, Pipeline, Reopened, Request, Sink};
+use zoo_core::session::{Owner, Sessions, check_password, first_id};
+use zoo_core::time::{Instant, WallTime};
+use zoo_core::tree::{self, Change, Tree, View};
+use zoo_core::watch::{WatchTable, Watcher};
+use zoo_core::wire::acl::{AclList, Id};
+use zoo_core::wire::connect::{ConnectRequest, ConnectResponse, PASSWORD_LEN};
+use zoo_core::wire::error_code::ErrorCode;
+use zoo_core::wire::header::{ReplyHeader, RequestHeader, Xid};
+use zoo_core::wire::jute::{DecodeError, Reader, put_frame};
+use zoo_core::wire::multi::MultiHeader;
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::request::AuthRequest;
+use zoo_core::wire::response::put_header_reply;
+use zoo_core::wire::stat::Stat;
+use zoo_core::wire::txn::{Txn, TxnRecord};
+use zoo_core::wire::watch_event::{decode_event, put_event_frame};
 
 /// A bit of the input's options byte: TTL znodes can be created.
 pub const EXTENDED_TYPES: u8 = 1;

@@ -12,15 +12,15 @@
 
 use std::collections::BTreeMap;
 
-use zoo_server::ids::Zxid;
-use zoo_server::storage::disk::BLOCK_LEN;
-use zoo_server::storage::log::format::{
+use zoo_core::ids::Zxid;
+use zoo_core::storage::disk::BLOCK_LEN;
+use zoo_core::storage::log::format::{
     FRAME_HEADER_LEN, FrameLayout, RECORD_HEADER_LEN, frame_field, record_crc, record_field, seal_sectors,
     segment_field, segment_name,
 };
-use zoo_server::storage::log::marker::MARKER_NAME;
-use zoo_server::storage::snapshot::format::field;
-use zoo_server::storage::snapshot::snapshot_name;
+use zoo_core::storage::log::marker::MARKER_NAME;
+use zoo_core::storage::snapshot::format::field;
+use zoo_core::storage::snapshot::snapshot_name;
 
 /// Recompute the checksums of headers.
 pub const MEND_HEADERS: u8 = 1;

@@ -1,15 +1,15 @@
 //! Builds scripts of valid client requests. The fuzzer uses these scripts as seeds.
 
-use zoo_server::ids::{ServerId, SessionId, Zxid};
-use zoo_server::session::{first_id, password};
-use zoo_server::time::WallTime;
-use zoo_server::wire::acl::{Acl, AclList, Id, Perms};
-use zoo_server::wire::connect::ConnectRequest;
-use zoo_server::wire::header::{RequestHeader, Xid};
-use zoo_server::wire::jute::Put;
-use zoo_server::wire::multi::{MultiOp, encode_multi};
-use zoo_server::wire::op::OpCode;
-use zoo_server::wire::request::{
+use zoo_core::ids::{ServerId, SessionId, Zxid};
+use zoo_core::session::{first_id, password};
+use zoo_core::time::WallTime;
+use zoo_core::wire::acl::{Acl, AclList, Id, Perms};
+use zoo_core::wire::connect::ConnectRequest;
+use zoo_core::wire::header::{RequestHeader, Xid};
+use zoo_core::wire::jute::Put;
+use zoo_core::wire::multi::{MultiOp, encode_multi};
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::request::{
     AuthRequest, CreateRequest, PathKindRequest, PathVersionRequest, PathWatchRequest, SetAclRequest, SetDataRequest,
     SetWatchesRequest,
 };

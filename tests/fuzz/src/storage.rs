@@ -1,22 +1,22 @@
 //! Runs all readers of a data folder on a simulated disk.
 
-use zoo_server::ids::{SessionId, Zxid};
-use zoo_server::storage::disk::BlockBuf;
-use zoo_server::storage::dump::{self, LogItem, SnapshotItem};
-use zoo_server::storage::image::ImageSource;
-use zoo_server::storage::log::LogIndex;
-use zoo_server::storage::log::segment_sequence;
-use zoo_server::storage::recovery::{self, recover};
-use zoo_server::storage::sim_disk::SimDisk;
-use zoo_server::storage::snapshot::format::SnapshotWriter;
-use zoo_server::storage::snapshot::{SnapshotSource, snapshot_zxid};
-use zoo_server::storage::{DurableTree, DurableTreeOptions};
-use zoo_server::time::WallTime;
-use zoo_server::tree::{self, Tree};
-use zoo_server::wire::acl::AclList;
-use zoo_server::wire::error_code::ErrorCode;
-use zoo_server::wire::op::OpCode;
-use zoo_server::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
+use zoo_core::ids::{SessionId, Zxid};
+use zoo_core::storage::disk::BlockBuf;
+use zoo_core::storage::dump::{self, LogItem, SnapshotItem};
+use zoo_core::storage::image::ImageSource;
+use zoo_core::storage::log::LogIndex;
+use zoo_core::storage::log::segment_sequence;
+use zoo_core::storage::recovery::{self, recover};
+use zoo_core::storage::sim_disk::SimDisk;
+use zoo_core::storage::snapshot::format::SnapshotWriter;
+use zoo_core::storage::snapshot::{SnapshotSource, snapshot_zxid};
+use zoo_core::storage::{DurableTree, DurableTreeOptions};
+use zoo_core::time::WallTime;
+use zoo_core::tree::{self, Tree};
+use zoo_core::wire::acl::AclList;
+use zoo_core::wire::error_code::ErrorCode;
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
 
 use crate::files::{MEND_ALL, MEND_HEADERS, folder, input};
 

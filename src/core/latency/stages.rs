@@ -1,0 +1,103 @@
+//! Latency histograms for the processing steps of a request (*stages*) and of a transaction (*milestones*). The
+//! `latency` module documentation defines these steps.
+
+use std::time::Duration;
+
+use super::histogram::Histogram;
+use super::table::Table;
+use crate::names;
+
+macro_rules! named {
+    ($(#[$meta:meta])* $kind:ident { $($(#[$doc:meta])* $variant:ident = $name:literal,)* }
+     $(#[$table_meta:meta])* $table:ident) => {
+        names! { $(#[$meta])* $kind { $($(#[$doc])* $variant = $name,)* } }
+
+        $(#[$table_meta])*
+        #[derive(Clone, Debug, Default)]
+        pub struct $table(Table<{ $kind::ALL.len() }>);
+
+        impl $table {
+            /// Records `count` samples that each have the latency `took`.
+            pub fn record_n(&mut self, which: $kind, took: Duration, count: u64) {
+                self.0.record_n(which as usize, took, count);
+            }
+
+            /// Adds the values of `other`.
+            pub fn merge(&mut self, other: &Self) {
+                self.0.merge(&other.0);
+            }
+
+            /// Forgets all values.
+            pub fn reset(&mut self) {
+                self.0.reset();
+            }
+
+            /// Returns the histogram for the measurement `which`, or `None` if nothing was ever recorded.
+            pub fn get(&self, which: $kind) -> Option<&Histogram> {
+                self.0.get(which as usize)
+            }
+        }
+    };
+}
+
+named! {
+    /// A stage in the processing of a request.
+    Stage {
+        /// From the socket read until the request is parsed and dispatched.
+        Decode = "decode",
+        /// Begins when the request is passed to the replica, and ends when the replica closes the batch that contains
+        /// it. On a learner, the stage ends when the replica takes the request to forward it to the leader.
+        Queue = "queue",
+        /// Writing a batch to the log.
+        LogWrite = "log_write",
+        /// Syncing the transaction log to disk.
+        Sync = "sync",
+        /// The time spent waiting for the commit. On a learner, it starts when the request is forwarded to the leader.
+        /// On the leader, it starts when the proposal is sent.
+        Quorum = "quorum",
+        /// The time from the commit until the new tree version reaches the shard that responds to the client.
+        Publish = "publish",
+        /// The time from finishing a response until it is written to the socket.
+        Answer = "answer",
+    }
+    /// Latencies by stage, from one thread or merged from several.
+    Stages
+}
+
+named! {
+    /// A step in the processing of a transaction. Its latency is measured from the transaction's creation. The metric
+    /// names are those of Apache ZooKeeper.
+    Milestone {
+        /// A follower has received the proposal.
+        Proposed = "proposal_latency",
+        /// This leader or follower has written the transaction to its log.
+        Acknowledged = "proposal_ack_creation_latency",
+        /// The leader knows that a quorum has acknowledged the transaction.
+        Committed = "quorum_ack_latency",
+        /// A follower or an observer has learned that the transaction is committed.
+        CommitHeard = "commit_propagation_latency",
+        /// The transaction is being published to readers.
+        Applied = "propagation_latency",
+    }
+    /// Latencies by milestone, as measured on one server.
+    Milestones
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stages_are_recorded_separately_and_merge() {
+        let (mut shard, mut replica) = (Stages::default(), Stages::default());
+        shard.record_n(Stage::Decode, Duration::from_micros(20), 32);
+        shard.record_n(Stage::Answer, Duration::from_micros(5), 0);
+        replica.record_n(Stage::Queue, Duration::from_micros(90), 2);
+        shard.merge(&replica);
+        let tallies = Stage::ALL.iter().map(|stage| Some(*shard.get(*stage)?.tally()));
+        let told: Vec<_> = tallies.map(|tally| Some((tally?.count, tally?.sum))).collect();
+        assert_eq!(told, [Some((32, 640)), Some((2, 180)), None, None, None, None, None]);
+        shard.reset();
+        assert_eq!(shard.get(Stage::Decode).map(|histogram| histogram.tally().count), Some(0));
+    }
+}

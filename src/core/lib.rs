@@ -1,0 +1,20 @@
+//! The state machines of the server: protocols, tree, sessions, storage, election and replication.
+//!
+//! Events and the time go in, and actions come out. Nothing here reads a clock, a socket or a file, so the simulator runs
+//! the same code as the server.
+//!
+//! This crate is internal, and may change at any time. The supported API is the crate `zoo_server`.
+
+pub mod election;
+pub mod ids;
+pub mod latency;
+pub mod pipeline;
+pub mod quorum;
+pub mod replica;
+pub mod session;
+pub mod storage;
+pub mod time;
+pub mod tree;
+pub mod watch;
+pub mod wire;
+pub mod zab;

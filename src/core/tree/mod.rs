@@ -1,0 +1,57 @@
+//! The in-memory tree of znodes.
+//!
+//! [`Tree`] is the single writer. [`Tree::apply`] corresponds to Apache's `DataTree.processTxn`, but reports
+//! [`Change`]s instead of firing watches. [`Tree::create_version`] ends a batch and returns an immutable [`Version`].
+//! Any thread can read that version for any length of time while the writer continues. A [`View`] gives read access to
+//! the writer's tree or to a version.
+//!
+//! All znodes are in one persistent map from path to znode ([`map`]). A version holds only pointers to the roots of a
+//! few data structures. It is therefore cheap to create, and shares all unchanged nodes with other versions.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | [`writer`](self) | `Tree`: applies each kind of transaction |
+//! | [`view`](self) | `View`, `Version`, and `Walk`, a resumable iteration over a version |
+//! | [`succession`](self) | whether one state can be a successor of another |
+//! | [`load`](self) | `Loader`: builds a tree from a snapshot |
+//! | [`znode`](self) | `Znode`; its stored metadata is in the `stat` module |
+//! | `subtrees` | the number and size of each znode's descendants, for quotas and `getAllChildrenNumber` |
+//! | [`digest`] [`quota`] [`ephemeral_type`] `acl_table` `acl_index` `ip_range` | digests, quotas, znode types, ACLs |
+//!
+//! Invariants, which the tests recompute from scratch:
+//! - Every znode except the root is listed by its parent, and every listed child exists.
+//! - The digest is the sum of the znode digests.
+//! - Ephemerals, containers and TTL znodes each have an index. It lists exactly the znodes whose `ephemeralOwner` marks
+//!   them as that type.
+//! - The stored znode count and data size of each subtree equal the sums over its znodes.
+//! - Every ACL that a znode refers to is in the table.
+
+mod acl_index;
+mod acl_table;
+pub mod digest;
+mod ending;
+pub mod ephemeral_type;
+mod ip_range;
+mod load;
+pub mod map;
+pub mod quota;
+mod sort;
+mod stat;
+mod subtrees;
+mod succession;
+#[cfg(test)]
+mod tests;
+mod view;
+mod writer;
+mod znode;
+
+pub use acl_table::{AclEntry, AclId};
+pub use ip_range::IpRange;
+pub use load::{Both, LoadError, Loader, Part};
+pub use map::{AHEAD_MAX, SharedBytes, SharedStr};
+pub use stat::StatPersisted;
+pub use subtrees::LARGE;
+pub use succession::Loss;
+pub use view::{Descent, Version, View, Walk};
+pub use writer::{Applied, AppliedSub, Change, Options, Tables, Tree};
+pub use znode::Znode;

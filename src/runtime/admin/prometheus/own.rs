@@ -1,0 +1,226 @@
+//! The metric families that Apache's server lacks (`zoo_*`), and the `process_*` families. Their names follow
+//! Prometheus's naming rules.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use zoo_core::ids::ServerId;
+use zoo_core::latency::{Histogram, Stage};
+use zoo_core::time::WallTime;
+
+use super::family::{Family, Kind, Series, Value};
+use crate::admin::figures::{Counter, Figures};
+use crate::admin::status::{Mode, MonitorStatus, Status};
+use crate::admin::version::{VERSION, ZOOKEEPER_VERSION};
+
+/// Maximum number of learners that get their own Prometheus time series. Each series is labeled with the learner's
+/// server id. A server outside the configuration can connect with any id. Without this limit, it could create any
+/// number of series.
+const LEARNERS_MAX: usize = 64;
+
+/// The counters that appear in `mntr` but not in Apache's Prometheus output. Each entry holds the counter, its `zoo_*`
+/// name and its help text.
+const COUNTERS: &[(Counter, &str, &str)] = &[
+    (Counter::SlowSyncs, "zoo_slow_syncs_total", "Disk stalls longer than fsync.warningthresholdms."),
+    (Counter::WriteSlowdowns, "zoo_write_slowdowns_total", "Times that the leader slowed writes for a joining voter."),
+    (Counter::AuditWritten, "zoo_audit_written_total", "Records written to the audit log."),
+    (Counter::AuditDropped, "zoo_audit_dropped_total", "Records that the audit log dropped."),
+];
+
+/// The data that a Prometheus scrape needs in addition to [`Status`].
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    /// The server's role and counters, or `None` while the server is starting.
+    pub progress: Option<Progress>,
+    /// The values for the `process_*` metrics, or `None` if those metrics are disabled.
+    pub process: Option<Process>,
+    /// The file systems of the data and the log.
+    pub disks: Vec<Disk>,
+    /// The memory that the process may use, in bytes: the lowest of the machine's memory, the cgroup limits and the
+    /// process's resource limits.
+    pub memory_limit: Option<u64>,
+}
+
+/// The role and counters of a server that has completed its startup.
+#[derive(Clone, Debug, Default)]
+pub struct Progress {
+    /// The server's role, or `None` during an election.
+    pub role: Option<Mode>,
+    /// Whether the server accepts clients.
+    pub is_serving: bool,
+    /// Transactions since startup.
+    pub transactions: u64,
+    /// The number of snapshots since startup.
+    pub snapshots: u64,
+    /// The server's state as an ensemble member, or `None` for a standalone server.
+    pub voting: Option<Voting>,
+}
+
+/// The state of an ensemble member.
+#[derive(Clone, Debug, Default)]
+pub struct Voting {
+    /// The epoch of the member's current leader, or of its last leader if it has none now.
+    pub epoch: u32,
+    /// The member's current leader.
+    pub leader: Option<ServerId>,
+    /// The number of members that vote.
+    pub voters: u64,
+    /// On the leader: proposals that wait for a quorum.
+    pub outstanding_proposals: u64,
+    /// The learners of this server, if it is the leader.
+    pub learners: BTreeMap<ServerId, Learner>,
+}
+
+/// A learner as its leader sees it.
+#[derive(Clone, Copy, Debug)]
+pub struct Learner {
+    /// Whether it has finished synchronizing.
+    pub is_synced: bool,
+    /// The number of proposals that the learner has not acknowledged. `None` for an observer, because observers send no
+    /// acknowledgments.
+    pub lag: Option<u64>,
+}
+
+/// The resources of the process.
+#[derive(Clone, Copy, Debug)]
+pub struct Process {
+    /// When the process started.
+    pub started: WallTime,
+    /// The CPU time of all threads of the process, in user and system mode together.
+    pub cpu_time: Duration,
+    /// The size of the process's virtual address space, in bytes.
+    pub virtual_bytes: Option<u64>,
+    /// The process's resident memory, in bytes.
+    pub resident_bytes: Option<u64>,
+}
+
+/// The size and free space of the file system that holds one of the server's directories.
+#[derive(Clone, Copy, Debug)]
+pub struct Disk {
+    /// Which directory this is: `data` or `log`.
+    pub directory: &'static str,
+    /// Bytes that an unprivileged user can still write.
+    pub available_bytes: u64,
+    /// The size of the file system.
+    pub size_bytes: u64,
+}
+
+impl Facts {
+    /// The server's role, or `None` during startup and elections.
+    pub(super) fn role(&self) -> Option<Mode> {
+        self.progress.as_ref()?.role
+    }
+}
+
+const fn gauge(name: &'static str, help: &'static str) -> Family {
+    Family::new(Kind::Gauge, name, help)
+}
+
+const fn counter(name: &'static str, help: &'static str) -> Family {
+    Family::new(Kind::Counter, name, help)
+}
+
+pub(super) fn families(status: &Status, facts: &Facts) -> Vec<Family> {
+    let mut families = Vec::from(of_identity(facts));
+    families.extend(of_requests(&status.monitor));
+    families.extend(of_counters(&status.monitor.figures));
+    families.extend(of_resources(facts));
+    if let Some(progress) = &facts.progress {
+        families.extend(of_progress(status, progress));
+        families.extend(progress.voting.iter().flat_map(of_member));
+    }
+    if let Some(process) = &facts.process {
+        families.extend(of_process(process, &status.monitor));
+    }
+    families
+}
+
+fn of_identity(facts: &Facts) -> [Family; 3] {
+    let labels = vec![("version", VERSION.to_owned()), ("zookeeper_version", ZOOKEEPER_VERSION.to_owned())];
+    let build = gauge("zoo_build_info", "Always 1. The labels give this version and the compatible ZooKeeper version.");
+    let role = facts.progress.as_ref().map_or("starting", |progress| progress.role.map_or("looking", Mode::name));
+    let modes = [Mode::Standalone, Mode::Leader, Mode::Follower, Mode::Observer, Mode::ReadOnly];
+    let roles = ["starting", "looking"].into_iter().chain(modes.map(Mode::name));
+    [
+        Family { series: vec![Series { labels, value: Value::Number(1.0) }], ..build },
+        gauge("zoo_role", "1 for the present role, 0 for the others.").by("role", roles.map(|it| (it, it == role))),
+        gauge("zoo_serving", "1 if the server accepts clients.")
+            .with(facts.progress.as_ref().is_some_and(|progress| progress.is_serving)),
+    ]
+}
+
+fn of_requests(monitor: &MonitorStatus) -> [Family; 3] {
+    // Merge the latencies by name, because several unassigned opcodes share the name `unknown`.
+    let mut operations = BTreeMap::<_, Histogram>::new();
+    for (name, latencies) in monitor.operations.iter() {
+        operations.entry(name).and_modify(|known| known.merge(latencies)).or_insert_with(|| latencies.clone());
+    }
+    let stages = Stage::ALL.iter().filter_map(|&stage| Some((stage.name(), monitor.stages.get(stage)?)));
+    let histogram = |name, help| Family::new(Kind::Histogram, name, help);
+    [
+        counter("zoo_requests_total", "Client requests that this server answered.")
+            .by("operation", operations.iter().map(|(name, latencies)| (name, latencies.tally().count))),
+        histogram("zoo_request_duration_seconds", "Time from reading a request to writing its response.")
+            .by("operation", &operations),
+        histogram("zoo_stage_duration_seconds", "Time in each stage of a request.").by("stage", stages),
+    ]
+}
+
+/// Whether `/metrics` reports the `mntr` metric `name` under a `zoo_*` name instead of its original name.
+pub(super) fn renames(name: &str) -> bool {
+    COUNTERS.iter().any(|(source, ..)| source.name() == name)
+}
+
+fn of_counters(figures: &Figures) -> impl Iterator<Item = Family> {
+    COUNTERS.iter().filter_map(|&(source, name, help)| Some(counter(name, help).with(figures.counter(source)?)))
+}
+
+fn of_resources(facts: &Facts) -> impl Iterator<Item = Family> {
+    let disks = [
+        gauge("zoo_disk_available_bytes", "Free space on the file system of the data or the log.")
+            .by("directory", facts.disks.iter().map(|disk| (disk.directory, disk.available_bytes))),
+        gauge("zoo_disk_size_bytes", "Size of the file system of the data or the log.")
+            .by("directory", facts.disks.iter().map(|disk| (disk.directory, disk.size_bytes))),
+    ];
+    let memory = gauge("zoo_memory_limit_bytes", "The lowest memory limit of the machine, control groups and ulimit.");
+    disks.into_iter().chain(facts.memory_limit.map(|bytes| memory.with(bytes)))
+}
+
+fn of_progress(status: &Status, progress: &Progress) -> [Family; 4] {
+    [
+        gauge("zoo_server_id", "The server's myid.").with(status.about.conf.server_id as f64),
+        gauge("zoo_zxid", "The last applied transaction: epoch * 2^32 + counter.").with(status.server.zxid.0 as f64),
+        counter("zoo_transactions_total", "Transactions that this server created or applied.")
+            .with(progress.transactions),
+        counter("zoo_snapshots_total", "Snapshots that this server wrote.").with(progress.snapshots),
+    ]
+}
+
+fn of_member(voting: &Voting) -> impl Iterator<Item = Family> {
+    let learners = || voting.learners.iter().take(LEARNERS_MAX).map(|(server, learner)| (server.0, learner));
+    let families = [
+        gauge("zoo_epoch", "The epoch of this member's present or last leader.").with(u64::from(voting.epoch)),
+        gauge("zoo_voters", "Members that vote. Unlike quorum_size, it exists during elections.").with(voting.voters),
+        gauge("zoo_outstanding_proposals", "Proposals that wait for a quorum.").with(voting.outstanding_proposals),
+        gauge("zoo_learner_synced", "1 if a connected learner has finished synchronizing. Only on the leader.")
+            .by("learner", learners().map(|(id, learner)| (id, learner.is_synced))),
+        gauge("zoo_learner_lag_transactions", "Proposals that a follower has not acknowledged. Only on the leader.")
+            .by("learner", learners().filter_map(|(id, learner)| Some((id, learner.lag?)))),
+    ];
+    let leader = gauge("zoo_leader_id", "The myid of this member's leader.");
+    families.into_iter().chain(voting.leader.map(|server| leader.with(server.0 as f64)))
+}
+
+fn of_process(process: &Process, monitor: &MonitorStatus) -> impl Iterator<Item = Family> {
+    let times = [
+        counter("process_cpu_seconds_total", "User and system CPU time.").with(process.cpu_time.as_secs_f64()),
+        gauge("process_start_time_seconds", "Start time since the Unix epoch.").with(process.started.0 as f64 / 1e3),
+    ];
+    let sizes = [
+        (gauge("process_open_fds", "Open file descriptors."), monitor.open_files),
+        (gauge("process_max_fds", "The limit on open file descriptors."), monitor.open_files_max),
+        (gauge("process_virtual_memory_bytes", "Size of the address space."), process.virtual_bytes),
+        (gauge("process_resident_memory_bytes", "Resident memory."), process.resident_bytes),
+    ];
+    times.into_iter().chain(sizes.into_iter().filter_map(|(family, size)| Some(family.with(size?))))
+}

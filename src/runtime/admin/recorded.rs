@@ -1,0 +1,29 @@
+//! Combines the counters and latencies of all threads over one period. The four-letter command `srst` resets them.
+
+use zoo_core::latency::{Operations, Stages};
+
+use super::figures::Figures;
+use super::keyed::Keyed;
+
+/// The measurements of all threads during some period.
+#[derive(Clone, Debug, Default)]
+pub struct Recorded {
+    /// Counters, summaries and latencies.
+    pub figures: Figures,
+    /// Metrics per namespace and per learner. The `quotas` field is left empty here.
+    pub keyed: Keyed,
+    /// Latencies by operation.
+    pub operations: Operations,
+    /// Latencies by stage.
+    pub stages: Stages,
+}
+
+impl Recorded {
+    /// Adds the measurements of an earlier period.
+    pub fn add_earlier(&mut self, earlier: &Self) {
+        self.figures.merge(&earlier.figures);
+        self.keyed.add_earlier(&earlier.keyed);
+        self.operations.merge(&earlier.operations);
+        self.stages.merge(&earlier.stages);
+    }
+}

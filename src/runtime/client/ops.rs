@@ -1,0 +1,327 @@
+//! The client's methods that read and write single znodes, manage watches and reconfigure the ensemble.
+
+use zoo_core::wire::acl::{Acl, AclList};
+use zoo_core::wire::create_mode::CreateMode;
+use zoo_core::wire::error_code::ErrorCode;
+use zoo_core::wire::jute::{DecodeError, Put, Reader};
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::request::{
+    CreateRequest, PathKindRequest, PathVersionRequest, PathWatchRequest, SetAclRequest, SetDataRequest,
+};
+use zoo_core::wire::stat::Stat;
+
+use super::error::{Error, ErrorKind};
+use super::event::{Event, Watch, WatchEvent};
+use super::handle::Client;
+use super::watches::{AddWatchMode, NewWatch, WatchKind, WatcherType};
+
+/// The znode with the ensemble's configuration. A chroot does not apply to it.
+const CONFIG_PATH: &str = "/zookeeper/config";
+
+/// The expected version that tells the server to skip the version check.
+pub(super) const ANY_VERSION: i32 = -1;
+
+/// Data that may be null, with its stat.
+type NullableData = (Option<Vec<u8>>, Stat);
+
+/// # Znodes
+///
+/// A write with an `expected_version` fails with [`ErrorCode::BAD_VERSION`] unless the znode has that version. `None`
+/// matches every version. A read may be stale unless [`sync`](Self::sync) precedes it.
+///
+/// A server closes the connection if a request exceeds its `jute.maxbuffer`, which is 1 MiB by default. The call then fails
+/// with [`ErrorCode::CONNECTION_LOSS`].
+impl Client {
+    /// Creates a persistent znode that every client may access. Its parent must exist.
+    pub fn create(&self, path: &str, data: &[u8]) -> Result<Stat, Error> {
+        self.on_path("create", path, |at| {
+            let request = CreateRequest::new(at, Some(data), AclList::OPEN, CreateMode::Persistent);
+            let decode = |body: &mut Reader<'_>| body.ustring().map(drop).and_then(|()| Stat::decode(body));
+            self.call(OpCode::CREATE2, None, |out| request.encode(OpCode::CREATE2, out), decode)
+        })
+    }
+
+    /// Creates a znode of any mode, and returns its path, including any sequence number. If `data` is `None`, the znode
+    /// has null data, which Java clients distinguish from empty data. Pass [`AclList::OPEN`] as `acl` to let every
+    /// client access the znode.
+    pub fn create_with(
+        &self,
+        path: &str,
+        data: Option<&[u8]>,
+        mode: CreateMode,
+        acl: &AclList<'_>,
+    ) -> Result<String, Error> {
+        let servers = &self.shared.servers;
+        let create = || {
+            let request = CreateRequest::new(servers.server_path_for_create(path, mode)?, data, acl.borrowed(), mode);
+            let decode = |body: &mut Reader<'_>| Ok(servers.client_path(&body.ustring()?).to_owned());
+            self.call(mode.op(), None, |out| request.encode(mode.op(), out), decode)
+        };
+        create().map_err(|kind| Error::new("create", Some(path), kind))
+    }
+
+    /// Returns a znode's data and stat. Null data reads as empty.
+    pub fn get(&self, path: &str) -> Result<(Vec<u8>, Stat), Error> {
+        self.get_nullable(path, false).map(|(data, stat)| (data.unwrap_or_default(), stat))
+    }
+
+    /// Like [`get`](Self::get), but keeps null distinct from empty data. With `watch`, the listener is notified of the
+    /// znode's next change.
+    pub fn get_nullable(&self, path: &str, watch: bool) -> Result<(Option<Vec<u8>>, Stat), Error> {
+        self.on_path("get", path, |at| self.read_data(at, watch))
+    }
+
+    /// Replaces a znode's data, and returns its new stat.
+    pub fn set(&self, path: &str, data: &[u8], expected_version: Option<i32>) -> Result<Stat, Error> {
+        self.on_path("set", path, |at| {
+            let version = expected_version.unwrap_or(ANY_VERSION);
+            let request = SetDataRequest { path: at.into(), data: Some(data), version };
+            self.call(OpCode::SET_DATA, None, |out| request.encode(out), Stat::decode)
+        })
+    }
+
+    /// Deletes a znode that has no children.
+    pub fn delete(&self, path: &str, expected_version: Option<i32>) -> Result<(), Error> {
+        self.on_path("delete", path, |at| {
+            let request = PathVersionRequest { path: at.into(), version: expected_version.unwrap_or(ANY_VERSION) };
+            self.call(OpCode::DELETE, None, |out| request.encode(out), |_| Ok(()))
+        })
+    }
+
+    /// Returns a znode's stat, or `None` if it does not exist.
+    pub fn exists(&self, path: &str) -> Result<Option<Stat>, Error> {
+        self.on_path("exists", path, |at| {
+            none_if(ErrorCode::NO_NODE, self.read(OpCode::EXISTS, at, None, Stat::decode))
+        })
+    }
+
+    /// Returns the names of a znode's children, in no particular order.
+    pub fn children(&self, path: &str) -> Result<Vec<String>, Error> {
+        self.children_and_stat(path).map(|(children, _)| children)
+    }
+
+    /// Like [`children`](Self::children), and also returns the znode's stat.
+    pub fn children_and_stat(&self, path: &str) -> Result<(Vec<String>, Stat), Error> {
+        self.on_path("children", path, |at| self.read(OpCode::GET_CHILDREN2, at, None, decode_children))
+    }
+
+    /// Counts the znodes below `path`, at any depth.
+    pub fn count_descendants(&self, path: &str) -> Result<i32, Error> {
+        self.on_path("count_descendants", path, |at| {
+            self.call(OpCode::GET_ALL_CHILDREN_NUMBER, None, |out| out.put_ustring(&at), |body| body.i32())
+        })
+    }
+
+    /// Returns this session's ephemeral znodes whose paths begin with `prefix`.
+    pub fn ephemerals(&self, prefix: &str) -> Result<Vec<String>, Error> {
+        self.on_path("ephemerals", prefix, |at| {
+            let paths = self.call(OpCode::GET_EPHEMERALS, None, |out| out.put_ustring(&at), decode_strings)?;
+            Ok(paths.iter().map(|path| self.shared.servers.client_path(path).to_owned()).collect())
+        })
+    }
+
+    /// Waits for the server to catch up with the leader. A later read sees all writes acknowledged before this call.
+    pub fn sync(&self, path: &str) -> Result<(), Error> {
+        self.on_path("sync", path, |at| self.call(OpCode::SYNC, None, |out| out.put_ustring(&at), |_| Ok(())))
+    }
+}
+
+/// # Access control
+impl Client {
+    /// Returns a znode's access control list and stat.
+    pub fn get_acl(&self, path: &str) -> Result<(Vec<Acl<'static>>, Stat), Error> {
+        self.on_path("get_acl", path, |at| self.call(OpCode::GET_ACL, None, |out| out.put_ustring(&at), decode_acl))
+    }
+
+    /// Replaces a znode's access control list. `expected_version` is compared with [`Stat::aversion`].
+    pub fn set_acl(&self, path: &str, acl: &AclList<'_>, expected_version: Option<i32>) -> Result<Stat, Error> {
+        self.on_path("set_acl", path, |at| {
+            let version = expected_version.unwrap_or(ANY_VERSION);
+            let request = SetAclRequest { path: at.into(), acl: acl.borrowed(), version };
+            self.call(OpCode::SET_ACL, None, |out| request.encode(out), Stat::decode)
+        })
+    }
+
+    /// Returns the session's identities as pairs of scheme and user.
+    pub fn who_am_i(&self) -> Result<Vec<(String, String)>, Error> {
+        self.call(OpCode::WHO_AM_I, None, |_| {}, decode_identities).map_err(|kind| Error::new("who_am_i", None, kind))
+    }
+}
+
+/// # Watches
+///
+/// An event goes to the returned [`Watch`], and also to the [listener](super::Builder::listener).
+impl Client {
+    /// Like [`get`](Self::get), and watches for the znode's next data change or its deletion.
+    pub fn get_and_watch(&self, path: &str) -> Result<(Vec<u8>, Stat, Watch), Error> {
+        self.on_path("get", path, |at| {
+            let (new, watch) = NewWatch::new(WatchKind::Data, at.clone());
+            let (data, stat) = self.read(OpCode::GET_DATA, at, Some(new), decode_data)?;
+            Ok((data.unwrap_or_default(), stat, watch))
+        })
+    }
+
+    /// Like [`exists`](Self::exists), but also sets a watch. The watch fires when the znode is created or deleted, or
+    /// when its data changes.
+    pub fn exists_and_watch(&self, path: &str) -> Result<(Option<Stat>, Watch), Error> {
+        self.on_path("exists", path, |at| {
+            let (new, watch) = NewWatch::new(WatchKind::Exist, at.clone());
+            Ok((none_if(ErrorCode::NO_NODE, self.read(OpCode::EXISTS, at, Some(new), Stat::decode))?, watch))
+        })
+    }
+
+    /// Like [`children_and_stat`](Self::children_and_stat), but also sets a watch. It fires when the list of children
+    /// changes or the znode is deleted.
+    pub fn children_and_watch(&self, path: &str) -> Result<(Vec<String>, Stat, Watch), Error> {
+        self.on_path("children", path, |at| {
+            let (new, watch) = NewWatch::new(WatchKind::Child, at.clone());
+            let (children, stat) = self.read(OpCode::GET_CHILDREN2, at, Some(new), decode_children)?;
+            Ok((children, stat, watch))
+        })
+    }
+
+    /// Sets a persistent watch, which stays active until you remove it. The watch reports every change, except those
+    /// that happen while the client is disconnected.
+    pub fn watch(&self, path: &str, mode: AddWatchMode) -> Result<Watch, Error> {
+        let kind = match mode {
+            AddWatchMode::Persistent => WatchKind::Persistent,
+            AddWatchMode::PersistentRecursive => WatchKind::PersistentRecursive,
+        };
+        self.on_path("watch", path, |at| {
+            let (new, watch) = NewWatch::new(kind, at.clone());
+            let request = PathKindRequest { path: at.into(), kind: mode as i32 };
+            self.call(OpCode::ADD_WATCH, Some(new), |out| request.encode(out), |_| Ok(watch))
+        })
+    }
+
+    /// Whether the server holds a watch of this type for this client.
+    pub fn check_watches(&self, path: &str, kind: WatcherType) -> Result<bool, Error> {
+        self.on_path("check_watches", path, |at| {
+            let request = PathKindRequest { path: at.into(), kind: kind as i32 };
+            let checked = self.call(OpCode::CHECK_WATCHES, None, |out| request.encode(out), |_| Ok(()));
+            Ok(none_if(ErrorCode::NO_WATCHER, checked)?.is_some())
+        })
+    }
+
+    /// Removes watches on the server and in the client. With `force_local`, removes them in the client even if the
+    /// request fails. The listener is notified of each removal before this returns.
+    pub fn remove_watches(&self, path: &str, kind: WatcherType, force_local: bool) -> Result<(), Error> {
+        self.on_path("remove_watches", path, |at| {
+            if !self.shared.state().watches.contains(kind, &at) {
+                return Err(ErrorCode::NO_WATCHER.into());
+            }
+            let request = PathKindRequest { path: at.as_str().into(), kind: kind as i32 };
+            let removed = self.call(OpCode::REMOVE_WATCHES, None, |out| request.encode(out), |_| Ok(()));
+            if !force_local {
+                removed?;
+            }
+            let removals = self.shared.state().watches.remove(kind, &at);
+            for kind in removals {
+                self.shared.notify_listener(&Event::Watch(WatchEvent { kind, path: path.to_owned(), zxid: None }));
+            }
+            Ok(())
+        })
+    }
+}
+
+/// # The ensemble
+impl Client {
+    /// Returns the ensemble's configuration as text, and the stat of its znode. With `watch`, the listener is notified
+    /// of the next change.
+    pub fn config(&self, watch: bool) -> Result<(Option<Vec<u8>>, Stat), Error> {
+        self.read_data(CONFIG_PATH.to_owned(), watch).map_err(|kind| Error::new("config", Some(CONFIG_PATH), kind))
+    }
+
+    /// Changes the ensemble, either incrementally (joining servers, leaving ids) or with a full member list. Returns
+    /// the new configuration.
+    pub fn reconfig(
+        &self,
+        joining: Option<&str>,
+        leaving: Option<&str>,
+        members: Option<&str>,
+        expected_version: Option<i64>,
+    ) -> Result<(Vec<u8>, Stat), Error> {
+        let encode = |out: &mut Vec<u8>| {
+            for text in [joining, leaving, members] {
+                out.put_buffer(text.map(str::as_bytes));
+            }
+            out.put_i64(expected_version.unwrap_or_else(|| ANY_VERSION.into()));
+        };
+        let (config, stat) = self
+            .call(OpCode::RECONFIG, None, encode, decode_data)
+            .map_err(|kind| Error::new("reconfig", None, kind))?;
+        Ok((config.unwrap_or_default(), stat))
+    }
+}
+
+impl Client {
+    /// Validates `path` and passes it to `run` with the chroot prepended. Adds the operation and the path to any error.
+    fn on_path<T>(
+        &self,
+        operation: &'static str,
+        path: &str,
+        run: impl FnOnce(String) -> Result<T, ErrorKind>,
+    ) -> Result<T, Error> {
+        let at = self.shared.servers.server_path(path).map_err(ErrorKind::from);
+        at.and_then(run).map_err(|kind| Error::new(operation, Some(path), kind))
+    }
+
+    /// Sends a request, waits for its response and decodes it.
+    fn call<T>(
+        &self,
+        op: OpCode,
+        watch: Option<NewWatch>,
+        encode: impl FnOnce(&mut Vec<u8>),
+        decode: impl FnOnce(&mut Reader<'_>) -> Result<T, DecodeError>,
+    ) -> Result<T, ErrorKind> {
+        let body = self.submit(op, watch, encode)?.wait()?;
+        Ok(decode(&mut Reader::new(&body))?)
+    }
+
+    fn read<T>(
+        &self,
+        op: OpCode,
+        at: String,
+        watch: Option<NewWatch>,
+        decode: impl FnOnce(&mut Reader<'_>) -> Result<T, DecodeError>,
+    ) -> Result<T, ErrorKind> {
+        let request = PathWatchRequest { path: at.into(), watch: watch.is_some() };
+        self.call(op, watch, |out| request.encode(out), decode)
+    }
+
+    fn read_data(&self, at: String, watch: bool) -> Result<NullableData, ErrorKind> {
+        let watch = watch.then(|| NewWatch::new(WatchKind::Data, at.clone()).0);
+        self.read(OpCode::GET_DATA, at, watch, decode_data)
+    }
+}
+
+/// Returns `Ok(None)` if `result` failed with the error `code`. Other errors are passed on.
+fn none_if<T>(code: ErrorCode, result: Result<T, ErrorKind>) -> Result<Option<T>, ErrorKind> {
+    match result {
+        Err(kind) if kind == code.into() => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+pub(super) fn decode_strings(body: &mut Reader<'_>) -> Result<Vec<String>, DecodeError> {
+    Ok(body.ustrings()?.into_iter().map(std::borrow::Cow::into_owned).collect())
+}
+
+pub(super) fn decode_data(body: &mut Reader<'_>) -> Result<NullableData, DecodeError> {
+    Ok((body.buffer()?.map(<[u8]>::to_vec), Stat::decode(body)?))
+}
+
+fn decode_children(body: &mut Reader<'_>) -> Result<(Vec<String>, Stat), DecodeError> {
+    Ok((decode_strings(body)?, Stat::decode(body)?))
+}
+
+fn decode_acl(body: &mut Reader<'_>) -> Result<(Vec<Acl<'static>>, Stat), DecodeError> {
+    let list = AclList::decode(body)?;
+    let entries = list.iter().map(|entry| Acl { perms: entry.perms, id: entry.id.into_owned() }).collect();
+    Ok((entries, Stat::decode(body)?))
+}
+
+fn decode_identities(body: &mut Reader<'_>) -> Result<Vec<(String, String)>, DecodeError> {
+    let count = body.count()?.unwrap_or(0);
+    (0..count).map(|_| Ok((body.ustring()?.into_owned(), body.ustring()?.into_owned()))).collect()
+}

@@ -1,0 +1,13 @@
+//! Runs the state machines of [`zoo_core`] on threads, sockets and the disk. Also contains the client.
+//!
+//! This crate is internal, and may change at any time. The supported API is the crate `zoo_server`.
+
+pub mod admin;
+pub mod client;
+pub mod rt;
+pub mod server;
+pub mod tls;
+
+// The examples and links in the API documentation use the same paths as in `zoo_server`.
+pub use client::Client;
+pub use server::embedded::{Builder, Ensemble, Error, ErrorKind, Storage, ZookeeperServer};

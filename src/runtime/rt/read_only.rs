@@ -1,0 +1,161 @@
+//! Read-only access to the data folder of a running server, without locks. A write that is still in progress may look
+//! like a torn write.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use zoo_core::storage::disk::{Completion, Disk, DiskError, FileEntry, FileId, NameOperation, Operation};
+
+/// A folder that can only be read.
+pub struct ReadOnlyFolder {
+    folder: PathBuf,
+    may_be_missing: bool,
+    open: Vec<Option<(String, File)>>,
+}
+
+impl ReadOnlyFolder {
+    /// Gives read-only access to `folder`, which holds log segments or snapshots.
+    pub fn new(folder: &Path) -> Self {
+        Self { folder: folder.to_owned(), may_be_missing: false, open: Vec::new() }
+    }
+
+    /// Like `new`, but a missing folder is treated as empty.
+    pub fn perhaps(folder: &Path) -> Self {
+        Self { may_be_missing: true, ..Self::new(folder) }
+    }
+
+    fn file(&self, file: FileId) -> (&str, &File) {
+        let (name, open) = self.open[file.0 as usize].as_ref().expect("a file that is open");
+        (name, open)
+    }
+}
+
+fn failed(operation: &'static str, file: &str, offset: u64, error: &io::Error) -> DiskError {
+    if error.kind() == io::ErrorKind::NotFound {
+        return DiskError::NotFound { file: file.to_owned() };
+    }
+    DiskError::Failed { operation, file: file.to_owned(), offset, message: error.to_string() }
+}
+
+fn refused(operation: &'static str, file: &str) -> DiskError {
+    let message = "the folder was opened for reading only".to_owned();
+    DiskError::Failed { operation, file: file.to_owned(), offset: 0, message }
+}
+
+impl Disk for ReadOnlyFolder {
+    fn list(&mut self) -> Result<Vec<FileEntry>, DiskError> {
+        let of_folder = |error: io::Error| failed("listing", &self.folder.display().to_string(), 0, &error);
+        let mut entries = Vec::new();
+        // Do not treat a dangling symbolic link as an empty folder: it may point to a volume that is not mounted.
+        let may_be_missing = self.may_be_missing && !self.folder.is_symlink();
+        let found = match fs::read_dir(&self.folder) {
+            Err(error) if may_be_missing && error.kind() == io::ErrorKind::NotFound => return Ok(entries),
+            found => found.map_err(of_folder)?,
+        };
+        for entry in found {
+            let entry = entry.map_err(of_folder)?;
+            match fs::metadata(entry.path()) {
+                Ok(metadata) if metadata.is_file() => {
+                    entries.push(FileEntry {
+                        name: entry.file_name().to_string_lossy().into_owned(),
+                        len: metadata.len(),
+                    });
+                }
+                Err(error) if error.kind() != io::ErrorKind::NotFound || entry.path().is_symlink() => {
+                    return Err(failed("stat", &entry.file_name().to_string_lossy(), 0, &error));
+                }
+                // Skip the entry. A running server may have removed the file since the folder was listed.
+                Ok(_) | Err(_) => {}
+            }
+        }
+        Ok(entries)
+    }
+
+    fn create(&mut self, name: &str, _len: u64) -> Result<FileId, DiskError> {
+        Err(refused("creation", name))
+    }
+
+    fn open(&mut self, name: &str) -> Result<FileId, DiskError> {
+        let file = File::open(self.folder.join(name)).map_err(|error| failed("open", name, 0, &error))?;
+        let id = FileId(u32::try_from(self.open.len()).expect("the file id fits in u32"));
+        self.open.push(Some((name.to_owned(), file)));
+        Ok(id)
+    }
+
+    fn len(&mut self, file: FileId) -> Result<u64, DiskError> {
+        let (name, file) = self.file(file);
+        file.metadata().map(|metadata| metadata.len()).map_err(|error| failed("stat", name, 0, &error))
+    }
+
+    fn truncate(&mut self, file: FileId, _len: u64) -> Result<(), DiskError> {
+        Err(refused("truncation", self.file(file).0))
+    }
+
+    fn close(&mut self, file: FileId) {
+        self.open[file.0 as usize] = None;
+    }
+
+    fn read(&mut self, file: FileId, offset: u64, buffer: &mut [u8]) -> Result<usize, DiskError> {
+        let (name, file) = self.file(file);
+        let mut done = 0;
+        while done < buffer.len() {
+            match file.read_at(&mut buffer[done..], offset + done as u64) {
+                Ok(0) => break,
+                Ok(read) => done += read,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(failed("read", name, offset + done as u64, &error)),
+            }
+        }
+        Ok(done)
+    }
+
+    fn rename(&mut self, source: &str, _target: &str) -> Result<(), DiskError> {
+        Err(refused("renaming", source))
+    }
+
+    fn remove(&mut self, name: &str) -> Result<(), DiskError> {
+        Err(refused("removal", name))
+    }
+
+    fn sync_directory(&mut self) -> Result<(), DiskError> {
+        Err(refused("sync", "."))
+    }
+
+    fn submit(&mut self, file: FileId, _operation: Operation, _token: u64) -> Result<(), DiskError> {
+        Err(refused("write", self.file(file).0))
+    }
+
+    fn submit_names(&mut self, operation: NameOperation, _token: u64) -> Result<(), DiskError> {
+        match operation {
+            NameOperation::Remove(name) => Err(refused("remove", &name)),
+            NameOperation::Sync => Err(refused("sync", ".")),
+        }
+    }
+
+    fn wait(&mut self, _block: bool, _done: &mut Vec<Completion>) -> Result<(), DiskError> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_and_refuses_to_write() {
+        let dir = tempfile::tempdir().expect("a folder");
+        fs::write(dir.path().join("a"), "hello").expect("written");
+        let mut disk = ReadOnlyFolder::new(dir.path());
+        let file = disk.open("a").expect("opened");
+        assert_eq!(disk.len(file), Ok(5));
+        let mut buffer = [0; 8];
+        assert_eq!(disk.read(file, 1, &mut buffer), Ok(4));
+        assert_eq!(&buffer[..4], b"ello");
+        assert!(disk.truncate(file, 0).is_err() && disk.remove("a").is_err() && disk.create("b", 1).is_err());
+        disk.close(file);
+        assert_eq!(disk.open("b"), Err(DiskError::NotFound { file: "b".to_owned() }));
+        assert_eq!(fs::read(dir.path().join("a")).expect("still there"), b"hello");
+    }
+}

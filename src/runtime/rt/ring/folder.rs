@@ -1,0 +1,288 @@
+//! Opens and locks one folder, and chooses how its files are made durable.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read, Seek, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use thiserror::Error;
+use zoo_core::storage::disk::DiskError;
+
+use super::disk_error;
+use crate::rt::selftest::UringError;
+
+/// The folder's lock file. It contains the owner's process id.
+pub const LOCK_FILE: &str = ".zoo-server.lock";
+
+/// Options of a [`Ring`](super::Ring).
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Whether to try O_DIRECT before falling back to buffered I/O.
+    pub direct: bool,
+    /// How writes are made durable. With `None`, the method is chosen to suit the device.
+    pub durability: Option<Durability>,
+    /// How long [`Disk::wait`](zoo_core::storage::disk::Disk::wait) polls before it sleeps. Spinning takes a whole core,
+    /// so use it only if one is free.
+    pub spin: Duration,
+    /// The folder for snapshots and epochs. With `None`, they are kept in the log's folder.
+    pub snapshot_folder: Option<PathBuf>,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self { direct: true, durability: None, spin: Duration::ZERO, snapshot_folder: None }
+    }
+}
+
+/// How a write is made durable. See the documentation of `rt::ring`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Durability {
+    /// The write carries the flag `RWF_DSYNC`, so it needs no separate sync.
+    WriteThrough,
+    /// A plain write, followed by fdatasync.
+    WriteThenSync,
+}
+
+impl Durability {
+    /// Chooses how to make writes durable on the block device with this number (`st_dev`). Reads the device's
+    /// properties from sysfs.
+    pub(super) fn of_device(device: u64) -> Self {
+        let device = Path::new("/sys/dev/block").join(format!("{}:{}", libc::major(device), libc::minor(device)));
+        let Ok(device) = device.canonicalize() else { return Self::WriteThenSync };
+        // A partition has no `queue` directory in sysfs, so also look in the parent directory, which describes the
+        // whole disk.
+        let queues = [Some(device.join("queue")), device.parent().map(|disk| disk.join("queue"))];
+        let Some(queue) = queues.into_iter().flatten().find(|queue| queue.is_dir()) else { return Self::WriteThenSync };
+        let says = |name, word| fs::read_to_string(queue.join(name)).is_ok_and(|text| text.trim() == word);
+        if says("write_cache", "write through") || says("fua", "1") { Self::WriteThrough } else { Self::WriteThenSync }
+    }
+}
+
+/// Why a data folder cannot be used.
+#[derive(Debug, Error)]
+pub enum OpenError {
+    /// io_uring is not available.
+    #[error(transparent)]
+    Uring(#[from] UringError),
+    /// Another server has locked the folder.
+    #[error("the data folder {folder} is in use by {owner}: two servers must not share one", folder = folder.display())]
+    Locked {
+        /// The path of the locked data folder.
+        folder: PathBuf,
+        /// The lock's owner, if known, for example "process 4711".
+        owner: String,
+    },
+    /// The folder cannot be created, read or written.
+    #[error("the data folder {folder}: {action} failed: {source}", folder = folder.display())]
+    Folder {
+        /// The path of the data folder.
+        folder: PathBuf,
+        /// The operation that failed.
+        action: &'static str,
+        /// The system's error.
+        source: io::Error,
+    },
+    /// Log files are in the snapshot folder, or snapshot or epoch files are in the log folder.
+    #[error("{files} in {folder} must be in {target}: the log belongs in dataLogDir, snapshots and epochs in \
+             dataDir; move these files, or restore the previous folder settings", files = files.join(", "),
+             folder = folder.display(), target = target.display())]
+    Misplaced {
+        /// The misplaced files.
+        files: Vec<String>,
+        /// The folder that contains the files.
+        folder: PathBuf,
+        /// The folder that the files belong in.
+        target: PathBuf,
+    },
+    /// The disk failed its test at startup: data that was written to a test file and synced read back differently.
+    #[error("the data folder {folder}: a block that was written and synced read back different at byte {at}: this disk \
+             cannot be trusted", folder = folder.display())]
+    Rotten {
+        /// The path of the data folder.
+        folder: PathBuf,
+        /// The offset of the first byte that differs from what was written.
+        at: usize,
+    },
+}
+
+/// The log folder or the snapshot folder.
+pub(super) struct LockedFolder {
+    pub(super) path: PathBuf,
+    pub(super) directory: File,
+    pub(super) direct: bool,
+    pub(super) durability: Durability,
+    /// Whether directory entries have changed since the last sync.
+    pub(super) is_changed: bool,
+    /// The lock on the folder. It is held until the ring is dropped.
+    lock: File,
+}
+
+impl LockedFolder {
+    /// Creates the folder if it is missing, and locks it.
+    ///
+    /// `is_changed` starts as true, so that the first directory sync is not skipped. That sync is needed because the
+    /// previous server process may have renamed files without syncing the directory.
+    pub(super) fn open(folder: &Path, options: &Options) -> Result<Self, OpenError> {
+        use io::ErrorKind::{InvalidInput, ReadOnlyFilesystem, Unsupported};
+        let failed = |action| move |source| OpenError::Folder { folder: folder.to_owned(), action, source };
+        fs::create_dir_all(folder).map_err(failed("creating it"))?;
+        // Sync the parent directory, so that the folder itself survives a power failure. Skip the sync if the parent is
+        // unreadable, is read-only or does not support syncs.
+        let parent = folder.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
+        match File::open(parent).map(|parent| parent.sync_all()) {
+            Ok(Err(error)) if !matches!(error.kind(), InvalidInput | ReadOnlyFilesystem | Unsupported) => {
+                return Err(failed("syncing its parent folder")(error));
+            }
+            _ => {}
+        }
+        let directory = File::open(folder).map_err(failed("opening it"))?;
+        let device = directory.metadata().map_err(failed("reading its metadata"))?.dev();
+        let lock = lock_folder(folder)?;
+        Ok(Self {
+            path: folder.to_owned(),
+            directory,
+            direct: options.direct,
+            durability: options.durability.unwrap_or_else(|| Durability::of_device(device)),
+            is_changed: true,
+            lock,
+        })
+    }
+
+    pub(super) fn join(&self, name: &str) -> PathBuf {
+        assert!(
+            !name.is_empty() && !name.contains('/') && name != "..",
+            "invalid file name {name:?} in the data folder"
+        );
+        self.path.join(name)
+    }
+
+    /// Makes the directory entries durable.
+    pub(super) fn sync(&mut self) -> Result<(), DiskError> {
+        self.directory.sync_all().map_err(|error| disk_error("sync", ".", 0, &error))?;
+        self.is_changed = false;
+        Ok(())
+    }
+
+    pub(super) fn open_options(&self) -> OpenOptions {
+        let mut options = OpenOptions::new();
+        options.read(true).write(true);
+        if self.direct {
+            options.custom_flags(libc::O_DIRECT);
+        }
+        options
+    }
+}
+
+/// Unlocks the folder explicitly, because closing the lock file is not enough. If another thread is starting a child
+/// process, the child shares the lock until it calls exec. An immediate restart would then find the folder in use.
+impl Drop for LockedFolder {
+    fn drop(&mut self) {
+        let _ = self.lock.unlock();
+    }
+}
+
+/// Whether two paths lead to one folder.
+pub(super) fn is_same(one: &Path, other: &Path) -> bool {
+    match (fs::metadata(one), fs::metadata(other)) {
+        (Ok(one), Ok(other)) => (one.dev(), one.ino()) == (other.dev(), other.ino()),
+        _ => false,
+    }
+}
+
+/// Drops a file from the page cache, so that the next read comes from the device.
+///
+/// This prevents data loss after a failed sync. When a sync fails, the kernel marks the written pages as clean,
+/// although they are not on disk. Syncing again does not help, because a sync skips clean pages. If the pages stayed
+/// cached, a restarted server would read them and assume that they are durable. A power failure would then lose that
+/// data.
+///
+/// Some file systems (tmpfs) cannot drop cached pages. That is harmless, because they have no device.
+pub(super) fn drop_cache(file: &File) -> io::Result<()> {
+    // A killed server may have left valid data that is not synced yet. Sync it before dropping the cache.
+    file.sync_data()?;
+    // SAFETY: the call takes no pointer, and the descriptor is open.
+    unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
+    Ok(())
+}
+
+/// Disables copy-on-write for a new file on btrfs. Otherwise overwriting reserved blocks can fail for lack of space.
+/// Other file systems write in place anyway and reject the flag.
+pub(super) fn write_in_place(file: &File) {
+    /// `FS_NOCOW_FL` of linux/fs.h (`chattr +C`).
+    const NOCOW: libc::c_int = 0x0080_0000;
+    let mut flags: libc::c_int = 0;
+    // SAFETY: the descriptor is open. The kernel reads or writes only one int through the pointer, and the pointer is
+    // valid during each call.
+    unsafe {
+        if libc::ioctl(file.as_raw_fd(), libc::FS_IOC_GETFLAGS, &raw mut flags) == 0 {
+            flags |= NOCOW;
+            libc::ioctl(file.as_raw_fd(), libc::FS_IOC_SETFLAGS, &raw const flags);
+        }
+    }
+}
+
+/// Bytes available to unprivileged users on the folder's file system; `u64::MAX` if unknown.
+pub(super) fn free_bytes(folder: &File) -> u64 {
+    // SAFETY: all zeros is a valid `statvfs`. `fstatvfs` writes only within that struct, and the descriptor of `folder`
+    // is open.
+    unsafe {
+        let mut found: libc::statvfs = std::mem::zeroed();
+        if libc::fstatvfs(folder.as_raw_fd(), &raw mut found) != 0 {
+            return u64::MAX;
+        }
+        found.f_bavail.saturating_mul(found.f_frsize)
+    }
+}
+
+/// Reserves `len` bytes that read as zeros.
+pub(super) fn reserve(file: &File, len: u64) -> io::Result<()> {
+    let Ok(length) = libc::off_t::try_from(len) else {
+        return Err(io::Error::from_raw_os_error(libc::EFBIG));
+    };
+    if len == 0 {
+        return Ok(());
+    }
+    loop {
+        // SAFETY: `fallocate` takes no pointer, and the file descriptor is open.
+        if unsafe { libc::fallocate(file.as_raw_fd(), 0, 0, length) } == 0 {
+            return Ok(());
+        }
+        let error = io::Error::last_os_error();
+        match error.raw_os_error() {
+            Some(libc::EINTR) => {}
+            // This file system cannot preallocate, so only set the file's length. That reserves no space, so a later
+            // write may fail if the disk is full.
+            Some(libc::EOPNOTSUPP | libc::ENOSYS) => return file.set_len(len),
+            _ => return Err(error),
+        }
+    }
+}
+
+fn lock_folder(folder: &Path) -> Result<File, OpenError> {
+    let failed = |source| OpenError::Folder { folder: folder.to_owned(), action: "locking it", source };
+    let mut lock = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(folder.join(LOCK_FILE))
+        .map_err(failed)?;
+    match lock.try_lock() {
+        Ok(()) => {}
+        Err(fs::TryLockError::WouldBlock) => {
+            let mut number = String::new();
+            let owner = match lock.read_to_string(&mut number) {
+                Ok(_) if !number.trim().is_empty() => format!("process {}", number.trim()),
+                _ => "another process".to_owned(),
+            };
+            return Err(OpenError::Locked { folder: folder.to_owned(), owner });
+        }
+        Err(fs::TryLockError::Error(error)) => return Err(failed(error)),
+    }
+    // The process id is written only so that a second server can name the owner in its error message. The lock itself
+    // is held by the kernel. Ignore errors, because a full disk must not keep the server from serving reads.
+    let _ = lock.set_len(0).and_then(|()| lock.rewind()).and_then(|()| writeln!(lock, "{}", std::process::id()));
+    Ok(lock)
+}

@@ -1,0 +1,419 @@
+//! Accepts client connections and assigns each one to the shard with the fewest connections. Each client port has its
+//! own task. If a reconfiguration changes a port's address or number, the [`Doorman`] starts to listen at the new one.
+//!
+//! Shards have no listeners of their own. With one listener per shard, the kernel would assign connections by hash,
+//! which can spread a hundred sessions very unevenly.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::rc::{Rc, Weak};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use futures_lite::future::or;
+use zoo_core::quorum::HostPort;
+
+use crate::rt::clock;
+use crate::rt::executor::{sleep, spawn_local, timeout};
+use crate::rt::inbox::{Receiver, Sender};
+use crate::rt::listener::Listener;
+use crate::rt::resolver::Resolver;
+
+use super::peers::Signal;
+use super::shard::{Door, SharedCounts, ToShardInbox};
+
+/// How long to wait after a failed accept, which is nearly always "too many open files".
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// The number of file descriptors that are reserved for the server itself, so that clients cannot use them up. The log,
+/// snapshots and peer connections may need one at any time, and the server stops if the log cannot open a file.
+const FILES_RESERVED: u64 = 128;
+
+/// Minimum time between two warnings about clients rejected for lack of file descriptors.
+const FILES_TOLD_PAUSE: Duration = Duration::from_secs(60);
+
+/// Delay before retrying a port that could not be opened.
+const BIND_PAUSE: Duration = Duration::from_secs(1);
+
+/// How long the acceptor waits for an address change when there is no port to retry. The value is arbitrary: after the
+/// timeout, the acceptor simply waits again.
+const LONG: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// This server's client addresses, from its `server.N` line in the ensemble's configuration. If a field is `None`, the
+/// corresponding port keeps its current address.
+#[derive(Clone, Debug)]
+pub(super) struct ClientPlaces {
+    /// The address of the client port without TLS.
+    pub(super) client: Option<HostPort>,
+    /// The TLS address.
+    pub(super) secure_client: Option<HostPort>,
+}
+
+/// Manages the client ports. When a port's address or number changes, existing connections stay open, as in Apache
+/// ZooKeeper.
+pub(super) struct Doorman {
+    limits: Limits,
+    backlog: u32,
+    shared: Arc<SharedCounts>,
+    shards: Vec<Sender<ToShardInbox>>,
+    resolver: Rc<Resolver>,
+    open: Vec<OpenDoor>,
+}
+
+struct OpenDoor {
+    door: Door,
+    /// This reference is weak so that it does not keep the port open. The task that accepts connections owns the
+    /// listener, and drops it when the server stops.
+    listener: Weak<Listener>,
+    close: Rc<Signal>,
+}
+
+impl Doorman {
+    pub(super) fn new(
+        limits: Limits,
+        backlog: u32,
+        shared: Arc<SharedCounts>,
+        shards: Vec<Sender<ToShardInbox>>,
+    ) -> Self {
+        Self { limits, backlog, shared, shards, resolver: Resolver::new(), open: Vec::new() }
+    }
+
+    /// Starts accepting connections from `listener`.
+    pub(super) fn open(&mut self, listener: Listener, door: Door) {
+        let (listener, close) = (Rc::new(listener), Rc::new(Signal::default()));
+        self.open.push(OpenDoor { door, listener: Rc::downgrade(&listener), close: close.clone() });
+        let doors = self.open.iter().filter_map(|open| Some((open.listener.upgrade()?.local_addr(), open.door)));
+        *self.shared.doors.lock().unwrap_or_else(PoisonError::into_inner) = doors.collect();
+        let (shared, shards, limits) = (self.shared.clone(), self.shards.clone(), self.limits);
+        spawn_local(async move { or(run((listener, door), limits, shared, shards), close.wait()).await });
+    }
+
+    /// Moves a client port whenever a new address for it arrives on the channel `places`. If the port cannot be opened
+    /// at that address, retries until it succeeds or a newer address arrives for that port. Returns when the channel is
+    /// closed.
+    pub(super) async fn stay(mut self, mut places: Receiver<ClientPlaces>) {
+        let (mut client, mut secure_client) = (None, None);
+        let mut told = Vec::new();
+        let mut is_reported = false;
+        loop {
+            let waits = client.is_some() || secure_client.is_some();
+            let pause = if waits { BIND_PAUSE } else { LONG };
+            if matches!(timeout(pause, places.recv_many(&mut told, 1)).await, Some(Err(_))) {
+                return;
+            }
+            for places in told.drain(..) {
+                client = places.client.or(client);
+                secure_client = places.secure_client.or(secure_client);
+                is_reported = false;
+            }
+            for (wanted, is_secure) in [(&mut client, false), (&mut secure_client, true)] {
+                let Some(place) = wanted else { continue };
+                match self.move_to(place, is_secure).await {
+                    Ok(()) => *wanted = None,
+                    Err(error) if is_reported => tracing::debug!(
+                        target: "client",
+                        new_address = %place, error, "still cannot open the new client port, retrying"
+                    ),
+                    Err(error) => {
+                        tracing::error!(
+                            target: "client",
+                            new_address = %place, error,
+                            "cannot open the new client port, keeping the old one and retrying"
+                        );
+                        is_reported = true;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Moves the plaintext port or the TLS port to a new address. The old port stays open until the new one is open. A
+    /// wrong address in a reconfiguration therefore cannot lock out this server's clients.
+    ///
+    /// If this server has no port of that kind, the function ignores the address. It cannot add a port, because that
+    /// takes more than an address: TLS, for example, needs further settings.
+    async fn move_to(&mut self, place: &HostPort, is_secure: bool) -> Result<(), String> {
+        let Some(index) = self.open.iter().position(|open| (open.door == Door::Secure) == is_secure) else {
+            tracing::warn!(
+                target: "client",
+                new_address = %place, kind = if is_secure { "TLS" } else { "plaintext" },
+                "ignoring a new client port in the dynamic configuration: a reconfiguration can move this server's \
+                 plaintext or TLS port, but cannot add one"
+            );
+            return Ok(());
+        };
+        let Some(before) = self.open[index].listener.upgrade() else { return Ok(()) };
+        let addresses = self.addresses(place).await.map_err(|error| error.to_string())?;
+        if addresses.iter().any(|address| is_same(*address, before.local_addr())) {
+            return Ok(());
+        }
+        let mut last = "the host has no address".to_owned();
+        for address in addresses {
+            let opened = if place.port == before.local_addr().port() {
+                before.bind_beside(address, self.backlog)
+            } else {
+                Listener::bind(address, self.backlog)
+            };
+            match opened {
+                Ok(listener) => {
+                    let OpenDoor { door, close, .. } = self.open.swap_remove(index);
+                    close.set();
+                    tracing::info!(
+                        target: "client",
+                        from = %before.local_addr(), to = %listener.local_addr(), "client port changed"
+                    );
+                    if !is_secure {
+                        self.shared.client_port.store(listener.local_addr().port(), Ordering::Relaxed);
+                    }
+                    self.open(listener, door);
+                    return Ok(());
+                }
+                Err(error) => last = error.to_string(),
+            }
+        }
+        Err(last)
+    }
+
+    /// The addresses to try to bind, in order. For a wildcard, IPv6 comes first because an IPv6 listener also accepts
+    /// IPv4 connections.
+    async fn addresses(&self, place: &HostPort) -> io::Result<Vec<SocketAddr>> {
+        if place.is_wildcard() {
+            let all = [IpAddr::V6(Ipv6Addr::UNSPECIFIED), IpAddr::V4(Ipv4Addr::UNSPECIFIED)];
+            return Ok(all.map(|address| SocketAddr::new(address, place.port)).to_vec());
+        }
+        self.resolver.resolve(&place.host, place.port).await
+    }
+}
+
+/// Whether two listen addresses are equivalent. The IPv4 and IPv6 wildcards count as equal.
+fn is_same(one: SocketAddr, other: SocketAddr) -> bool {
+    one.port() == other.port() && (one.ip() == other.ip() || one.ip().is_unspecified() && other.ip().is_unspecified())
+}
+
+/// Limits on the number of concurrent connections. In `per_address` and `total`, 0 means no limit.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limits {
+    /// The limit on connections from one address (`maxClientCnxns`).
+    pub(super) per_address: u32,
+    /// The limit on connections from all addresses together (`maxCnxns`).
+    pub(super) total: u32,
+    /// The maximum number of files that the process may have open (`ulimit -n`). Each connection counts as a file.
+    pub(super) files: u64,
+}
+
+impl Limits {
+    /// New clients are rejected once the process has more open files than this. The value is the process's limit minus
+    /// a reserve for the server's own files. The reserve is at most a quarter of the process's limit.
+    fn files_with_clients(&self) -> u64 {
+        self.files - FILES_RESERVED.min(self.files / 4)
+    }
+}
+
+/// A drop guard that keeps the connection counts correct if a connection never reaches its shard. The accepting task
+/// first counts a connection, and then passes it to a shard. The task can be canceled between these steps, when the
+/// client port's address changes. The guard then subtracts the connection again.
+struct Counted<'a> {
+    shared: &'a SharedCounts,
+    shard: u8,
+    address: IpAddr,
+    door: Door,
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.shared.left(self.shard, self.address, self.door);
+    }
+}
+
+/// Accepts client connections until the server stops.
+async fn run(
+    (listener, door): (Rc<Listener>, Door),
+    limits: Limits,
+    shared: Arc<SharedCounts>,
+    shards: Vec<Sender<ToShardInbox>>,
+) {
+    let mut files_told = None;
+    loop {
+        let accepted = match listener.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                tracing::warn!(target: "client", %error, "cannot accept a client connection, retrying");
+                sleep(ACCEPT_PAUSE).await;
+                continue;
+            }
+        };
+        if shared.is_stopping.load(Ordering::Relaxed) {
+            return;
+        }
+        let address = accepted.peer.ip();
+        if limits.total > 0 && shared.connections() >= u64::from(limits.total) {
+            tracing::warn!(
+                target: "client",
+                %address, max = limits.total, "too many connections (maxCnxns), closing connection"
+            );
+            shared.rejected.fetch_add(1, Ordering::Relaxed);
+            continue;
+        }
+        if accepted.files_open_min() > limits.files_with_clients() {
+            let now = clock::now();
+            if files_told.is_none_or(|told| now.since(told) >= FILES_TOLD_PAUSE) {
+                files_told = Some(now);
+                tracing::warn!(
+                    target: "client",
+                    %address, limit = limits.files,
+                    "too many open files, rejecting new clients; raise the limit (ulimit -n, or LimitNOFILE of systemd)"
+                );
+            }
+            shared.rejected.fetch_add(1, Ordering::Relaxed);
+            continue;
+        }
+        if !shared.per_address.enter(address, door, limits.per_address) {
+            tracing::warn!(
+                target: "client",
+                %address, max = limits.per_address, "too many connections from one address (maxClientCnxns), closing connection"
+            );
+            shared.rejected.fetch_add(1, Ordering::Relaxed);
+            continue;
+        }
+        let shard = shared.least_loaded();
+        shared.entered(shard);
+        let counted = Counted {
+            shared: &shared,
+            shard: u8::try_from(shard).expect("there are at most 256 shards"),
+            address,
+            door,
+        };
+        if shards[shard].send(ToShardInbox::Accepted(accepted, door)).await.is_err() {
+            return;
+        }
+        std::mem::forget(counted);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicU64;
+
+    use super::*;
+    use crate::rt::executor;
+    use crate::rt::inbox;
+    use crate::rt::socket::Stream;
+    use crate::server::per_address::PerAddress;
+
+    /// Timeout for every step of these tests.
+    const LIMIT: Duration = Duration::from_secs(20);
+
+    /// A test setup with one client port and no running shard. Accepted connections arrive in the inbox `shard`, where
+    /// the test can check them.
+    struct Entrance {
+        doorman: Doorman,
+        port: u16,
+        shard: Receiver<ToShardInbox>,
+    }
+
+    impl Entrance {
+        fn open(address: &str, files: u64) -> Self {
+            let shared = SharedCounts { by_shard: vec![AtomicU64::new(0)], ..SharedCounts::default() };
+            let (to_shard, shard) = inbox::channel(16);
+            let limits = Limits { per_address: 0, total: 0, files };
+            let mut doorman = Doorman::new(limits, 16, Arc::new(shared), vec![to_shard]);
+            let listener = Listener::bind(address.parse().expect("an address"), 16).expect("a free port");
+            let port = listener.local_addr().port();
+            doorman.open(listener, Door::Plain);
+            Self { doorman, port, shard }
+        }
+
+        async fn move_to(&mut self, host: &str) -> Result<(), String> {
+            let place = HostPort { host: host.to_owned(), port: self.port };
+            self.doorman.move_to(&place, false).await
+        }
+
+        /// Returns whether the port accepts a connection and that connection reaches the shard.
+        async fn serves(&mut self, host: [u8; 4]) -> bool {
+            let Ok(_client) = Stream::connect((host, self.port).into(), LIMIT).await else { return false };
+            let mut told = Vec::new();
+            timeout(LIMIT, self.shard.recv_many(&mut told, 1)).await.is_some_and(|received| received.is_ok())
+        }
+    }
+
+    /// Runs a test on an executor.
+    fn on_executor<F: Future<Output = ()> + 'static>(name: &str, make: impl FnOnce() -> F + Send + 'static) {
+        let executor = executor::spawn(name, None, executor::Options::default(), make);
+        executor.expect("starts").join().expect("no panic");
+    }
+
+    #[test]
+    fn a_failed_rebind_keeps_serving_on_the_old_address() {
+        on_executor("port-wrong", || async {
+            let mut entrance = Entrance::open("0.0.0.0:0", u64::MAX);
+            for _ in 0..2 {
+                // This address is reserved for documentation, so no machine can listen on it.
+                let error = entrance.move_to("192.0.2.1").await.expect_err("the address is not local");
+                assert!(error.contains("no such address on this machine"), "{error}");
+                assert!(entrance.serves([127, 0, 0, 1]).await);
+            }
+            entrance.move_to("0.0.0.0").await.expect("the old address is still bound");
+            assert!(entrance.serves([127, 0, 0, 1]).await);
+        });
+    }
+
+    #[test]
+    fn clients_are_rejected_to_reserve_file_descriptors_for_the_log() {
+        on_executor("port-files", || async {
+            for (files, is_let_in) in [(8, false), (u64::MAX, true)] {
+                let mut entrance = Entrance::open("127.0.0.1:0", files);
+                let client = Stream::connect(([127, 0, 0, 1], entrance.port).into(), LIMIT).await.expect("connects");
+                if is_let_in {
+                    let mut told = Vec::new();
+                    timeout(LIMIT, entrance.shard.recv_many(&mut told, 1))
+                        .await
+                        .expect("in time")
+                        .expect("a connection");
+                } else {
+                    let end = timeout(LIMIT, client.read(&mut Vec::new())).await.expect("in time");
+                    assert!(matches!(end, Ok(0) | Err(_)), "the connection is rejected");
+                }
+                assert_eq!(entrance.doorman.shared.rejected.load(Ordering::Relaxed), u64::from(!is_let_in));
+            }
+        });
+        let left = |files| files - Limits { per_address: 0, total: 0, files }.files_with_clients();
+        assert_eq!([100, 1024, 1 << 20].map(left), [25, 128, 128]);
+    }
+
+    #[test]
+    fn a_port_rebinds_between_a_specific_and_the_wildcard_address() {
+        on_executor("port-moves", || async {
+            let mut entrance = Entrance::open("0.0.0.0:0", u64::MAX);
+            for _ in 0..3 {
+                entrance.move_to("127.0.0.1").await.expect("at the first attempt");
+                assert!(entrance.serves([127, 0, 0, 1]).await);
+                let closed = async { while entrance.serves([127, 0, 0, 2]).await {} };
+                timeout(LIMIT, closed).await.expect("closed in time");
+                entrance.move_to("0.0.0.0").await.expect("at the first attempt");
+                assert!(entrance.serves([127, 0, 0, 2]).await);
+            }
+        });
+    }
+
+    #[test]
+    fn ipv4_and_ipv6_wildcard_addresses_count_as_the_same() {
+        let address = |text: &str| text.parse().expect("an address");
+        assert!(is_same(address("[::]:1"), address("0.0.0.0:1")));
+        assert!(is_same(address("127.0.0.1:1"), address("127.0.0.1:1")));
+        assert!(!is_same(address("127.0.0.1:1"), address("0.0.0.0:1")));
+        assert!(!is_same(address("127.0.0.1:1"), address("127.0.0.1:2")));
+    }
+
+    #[test]
+    fn connections_are_limited_per_client_address_and_port() {
+        let addresses = PerAddress::default();
+        let address = "127.0.0.1".parse().expect("an address");
+        assert!(addresses.enter(address, Door::Plain, 2) && addresses.enter(address, Door::Plain, 2));
+        assert!(!addresses.enter(address, Door::Plain, 2));
+        assert!(addresses.enter(address, Door::Secure, 2), "another port");
+        addresses.leave(address, Door::Plain);
+        assert!(addresses.enter(address, Door::Plain, 2));
+        assert!(addresses.enter(address, Door::Plain, 0), "0 is no limit");
+    }
+}

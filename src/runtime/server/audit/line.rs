@@ -1,0 +1,129 @@
+//! Formats a record as one line.
+//!
+//! Clients choose their user names, paths and ACL ids. Apache writes these verbatim, so a client can use a tab to forge
+//! a field, or a newline to forge a line. This module escapes such characters.
+
+use std::fmt::Write as _;
+
+use zoo_core::ids::SessionId;
+use zoo_core::pipeline::{CONFIG_PATH, auth};
+use zoo_core::wire::acl::{AclList, Perms};
+use zoo_core::wire::create_mode::CreateMode;
+
+use super::record::{Actor, Operation, Outcome, Record};
+use crate::admin::iso_time;
+
+/// The maximum number of special characters that are escaped in one value. Any further ones are written as `?`. This
+/// limits the length of a line, because an escape sequence takes up to six characters.
+const ESCAPES_MAX: usize = 32;
+
+/// The letters of the permissions, in Apache's order.
+const PERMISSIONS: [(Perms, char); 5] =
+    [(Perms::CREATE, 'c'), (Perms::DELETE, 'd'), (Perms::READ, 'r'), (Perms::WRITE, 'w'), (Perms::ADMIN, 'a')];
+
+/// The format of the audit log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Format {
+    /// Time and level, then Apache's `key=value` fields, separated by tabs.
+    Text,
+    /// One JSON object per line, with the same fields as the text format.
+    Json,
+}
+
+impl Format {
+    /// Appends a record and a newline. `server_user` is the user name that is logged for operations of the server
+    /// itself.
+    pub(super) fn append(self, record: &Record, server_user: &str, out: &mut String) {
+        let Record { time, actor, operation, outcome } = record;
+        let (time, level) = (iso_time(*time), if *outcome == Outcome::Failure { "ERROR" } else { "INFO" });
+        let _ = match self {
+            Self::Text => write!(out, "{time} {level} audit:"),
+            Self::Json => write!(out, r#"{{"timestamp":"{time}","level":"{level}","target":"audit""#),
+        };
+        let (session, user, address) = match actor {
+            Actor::Client(client) => {
+                (Some(client.session).filter(|&session| session != SessionId::NONE), &*client.users, client.address)
+            }
+            Actor::SessionEnd(session) => (Some(*session), server_user, None),
+            Actor::Server => (None, server_user, None),
+        };
+        let is_reconfigured = matches!((operation, outcome), (Operation::Reconfig, Outcome::Success));
+        let mode = if let Operation::Create { mode, .. } = operation { *mode } else { None };
+        let count = if let Operation::Dropped(count) = operation { Some(count.to_string()) } else { None };
+        let (session, acl) = (session.map(|session| session.to_string()), operation.acl().map(acl_text));
+        let address = address.map(|address| auth::ip_identity(address).id);
+        let fields = [
+            ("session", session.as_deref()),
+            ("user", Some(user)),
+            ("ip", address.as_deref()),
+            ("operation", Some(operation.name())),
+            ("znode", if is_reconfigured { Some(CONFIG_PATH) } else { operation.path() }),
+            ("znode_type", mode.map(znode_type)),
+            ("acl", acl.as_deref()),
+            ("count", count.as_deref()),
+            ("result", Some(outcome.name())),
+        ];
+        self.append_fields(fields.into_iter().filter_map(|(key, value)| Some((key, value?))), out);
+    }
+
+    fn append_fields<'f>(self, fields: impl Iterator<Item = (&'f str, &'f str)>, out: &mut String) {
+        for (index, (key, value)) in fields.enumerate() {
+            match self {
+                Self::Text => out.extend([if index == 0 { " " } else { "\t" }, key, "="]),
+                Self::Json => out.extend([",\"", key, "\":\""]),
+            }
+            self.append_escaped(value, out);
+            if self == Self::Json {
+                out.push('"');
+            }
+        }
+        out.push_str(if self == Self::Json { "}\n" } else { "\n" });
+    }
+
+    /// Appends `value` with its special characters escaped. The JSON format also escapes quotes and backslashes. The
+    /// text format does not, so that ordinary values look the same as in Apache's log.
+    fn append_escaped(self, value: &str, out: &mut String) {
+        if value.bytes().all(|byte| matches!(byte, b' '..=b'~') && !matches!(byte, b'"' | b'\\')) {
+            return out.push_str(value);
+        }
+        let mut escapes = 0;
+        for letter in value.chars() {
+            // Besides control characters, escape U+2028 and U+2029, because some tools split lines there. Also escape
+            // U+FFFD, which replaces invalid UTF-8.
+            let is_special = letter.is_control() || matches!(letter, '\u{2028}' | '\u{2029}' | '\u{fffd}');
+            escapes += usize::from(is_special);
+            match letter {
+                '"' | '\\' if self == Self::Json => out.extend(['\\', letter]),
+                _ if !is_special => out.push(letter),
+                _ if escapes > ESCAPES_MAX => out.push('?'),
+                '\t' => out.push_str("\\t"),
+                '\n' => out.push_str("\\n"),
+                _ => {
+                    let _ = write!(out, "\\u{:04x}", u32::from(letter));
+                }
+            }
+        }
+    }
+}
+
+const fn znode_type(mode: CreateMode) -> &'static str {
+    match mode {
+        CreateMode::Persistent => "persistent",
+        CreateMode::Ephemeral => "ephemeral",
+        CreateMode::PersistentSequential => "persistent_sequential",
+        CreateMode::EphemeralSequential => "ephemeral_sequential",
+        CreateMode::Container => "container",
+        CreateMode::Ttl(_) => "persistent_with_ttl",
+        CreateMode::SequentialTtl(_) => "persistent_sequential_with_ttl",
+    }
+}
+
+/// Formats an ACL for the audit log. As in Apache's `ZKUtil.aclToString`, there is no separator between the entries.
+fn acl_text(acl: &AclList<'_>) -> String {
+    let mut text = String::new();
+    for entry in acl.iter() {
+        text.extend([&*entry.id.scheme, ":", &*entry.id.id, ":"]);
+        text.extend(PERMISSIONS.iter().filter(|(perms, _)| entry.perms.intersects(*perms)).map(|(_, letter)| letter));
+    }
+    text
+}

@@ -1,0 +1,106 @@
+//! Decodes the audited parts of a request and of its response (Apache's `AuditHelper`). A znode's data is never copied.
+
+use smallvec::{SmallVec, smallvec};
+use zoo_core::wire::error_code::ErrorCode;
+use zoo_core::wire::header::ReplyHeader;
+use zoo_core::wire::jute::{DecodeError, Reader};
+use zoo_core::wire::multi::{MultiHeader, MultiOp, decode_multi};
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::request::{CreateRequest, SetAclRequest};
+use zoo_core::wire::stat::Stat;
+
+use super::record::{Operation, Outcome};
+
+/// The operations of one request. Each operation becomes one line of the audit log.
+pub(super) type Operations = SmallVec<[Operation; 1]>;
+
+/// Decodes the operations to audit from a request. Returns `None` if such requests are not audited.
+pub(super) fn operations(op: OpCode, body: &[u8]) -> Option<Operations> {
+    let reader = &mut Reader::new(body);
+    let operation = match op {
+        OpCode::CREATE | OpCode::CREATE2 | OpCode::CREATE_CONTAINER | OpCode::CREATE_TTL => {
+            let request = CreateRequest::decode(op, reader).ok();
+            let mode = request.as_ref().and_then(CreateRequest::mode);
+            Operation::Create { path: request.map(|request| request.path.into()), mode }
+        }
+        OpCode::DELETE => Operation::Delete(reader.path().ok().map(Box::from)),
+        OpCode::SET_DATA => Operation::SetData(reader.path().ok().map(Box::from)),
+        OpCode::SET_ACL => {
+            let request = SetAclRequest::decode(reader).ok();
+            Operation::SetAcl(request.map(|request| (request.path.into(), request.acl.into_owned())))
+        }
+        OpCode::RECONFIG => Operation::Reconfig,
+        OpCode::MULTI => match decode_multi(reader) {
+            Ok(parts) => return Some(parts.into_iter().filter_map(part_of_multi).collect()),
+            Err(_) => Operation::Multi,
+        },
+        _ => return None,
+    };
+    Some(smallvec![operation])
+}
+
+fn part_of_multi(part: MultiOp<'_>) -> Option<Operation> {
+    match part {
+        MultiOp::Create(_, request) => {
+            // In a multi, Apache logs no `znode_type` for sequential and TTL znodes.
+            let mode = request.mode().filter(|mode| !mode.is_sequential() && mode.ttl_ms().is_none());
+            Some(Operation::Create { path: Some(request.path.into()), mode })
+        }
+        MultiOp::Delete(request) => Some(Operation::Delete(Some(request.path.into()))),
+        MultiOp::SetData(request) => Some(Operation::SetData(Some(request.path.into()))),
+        MultiOp::Check(_) | MultiOp::GetData(_) | MultiOp::GetChildren(_) => None,
+    }
+}
+
+/// Reads a request's response and returns the outcome. Also updates `operations`: each create gets the path of the
+/// znode that was actually created. If a `multi` failed, its operations are replaced with a single `Operation::Multi`.
+pub(super) fn conclude(op: OpCode, operations: &mut Operations, header: ReplyHeader, mut body: Reader<'_>) -> Outcome {
+    let is_applied = match op {
+        _ if header.err != ErrorCode::OK => Ok(false),
+        OpCode::MULTI => read_multi_results(operations, &mut body),
+        _ => created_paths(operations).try_for_each(|path| read_path(path, &mut body)).map(|()| true),
+    };
+    match is_applied {
+        Ok(true) => Outcome::Success,
+        Ok(false) => {
+            if op == OpCode::MULTI {
+                *operations = smallvec![Operation::Multi];
+            }
+            Outcome::Failure
+        }
+        Err(_) => Outcome::Invoked,
+    }
+}
+
+/// Copies the paths of the created znodes from the `results` of a `multi` into `operations`. Returns whether the
+/// `multi` succeeded.
+fn read_multi_results(operations: &mut Operations, results: &mut Reader<'_>) -> Result<bool, DecodeError> {
+    let mut paths = created_paths(operations);
+    loop {
+        let MultiHeader { op, done, .. } = MultiHeader::decode(results)?;
+        if done || op == OpCode::ERROR {
+            return Ok(done);
+        }
+        if matches!(op, OpCode::CREATE | OpCode::CREATE2) {
+            read_path(paths.next().ok_or(DecodeError::BadType(op.0))?, results)?;
+        }
+        if matches!(op, OpCode::CREATE2 | OpCode::SET_DATA) {
+            results.bytes(Stat::LEN)?;
+        }
+    }
+}
+
+fn created_paths(operations: &mut Operations) -> impl Iterator<Item = &mut Option<Box<str>>> {
+    operations.iter_mut().filter_map(|operation| match operation {
+        Operation::Create { path, .. } => Some(path),
+        _ => None,
+    })
+}
+
+fn read_path(path: &mut Option<Box<str>>, response: &mut Reader<'_>) -> Result<(), DecodeError> {
+    let created = response.path()?;
+    if path.as_deref() != Some(&*created) {
+        *path = Some(created.into());
+    }
+    Ok(())
+}

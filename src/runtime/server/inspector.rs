@@ -1,0 +1,95 @@
+//! Lets the operator interfaces (admin commands, metrics, health checks and web console) query a running server from
+//! other threads.
+
+mod console;
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
+
+use thiserror::Error;
+use tokio::sync::oneshot;
+
+pub use self::console::ClientPort;
+use zoo_core::ids::Zxid;
+
+use super::shard::{Gathering, SharedCounts, ToShardInbox};
+use crate::admin::FourLetterCommand;
+use crate::admin::figures::Figures;
+use crate::admin::health::{Health, State};
+use crate::rt::clock;
+use crate::rt::inbox::{Sender, TrySendError};
+
+/// A handle that asks a running server for its status. Cheap to clone.
+#[derive(Clone)]
+pub struct Inspector {
+    shards: Arc<[Sender<ToShardInbox>]>,
+    shared: Arc<SharedCounts>,
+}
+
+/// Why a server did not report its status.
+#[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
+pub enum Unavailable {
+    /// The server is still loading its data.
+    #[error("the server is starting")]
+    Starting,
+    /// The server's threads do not respond in time.
+    #[error("the server is overloaded or stuck")]
+    Unresponsive,
+    /// The server is shutting down or has stopped.
+    #[error("the server is shutting down")]
+    Stopping,
+    /// Building the response could exhaust the memory (see [`Gathering::is_too_large`]).
+    #[error("the response would not fit in memory")]
+    TooLarge,
+}
+
+impl Inspector {
+    pub(super) const fn new(shards: Arc<[Sender<ToShardInbox>]>, shared: Arc<SharedCounts>) -> Self {
+        Self { shards, shared }
+    }
+
+    /// Returns the server's health. The call gives the server's threads no work, and does not wait for them.
+    pub fn health(&self) -> Health {
+        let shared = &self.shared;
+        // Read the clock first, and only then check when the threads were last active. In the opposite order, a delay
+        // between the two steps would count as inactivity. A healthy server could then look unresponsive.
+        let now = clock::now();
+        let health = shared.vitals.health(shared.lease.until(), now);
+        let is_stopping = shared.is_stopping.load(Ordering::Relaxed) || self.shards[0].is_closed();
+        Health {
+            state: if is_stopping { State::Stopping } else { health.state },
+            zxid: Some(Zxid(shared.newest.load(Ordering::Relaxed))),
+            connections: Some(shared.connections()),
+            ..health
+        }
+    }
+
+    /// Collects the data for `command`, even if it is not in the whitelist of four-letter commands. Works in every
+    /// server role, and also during an election. The commands `srst` and `crst` also reset the statistics.
+    ///
+    /// Each call costs the shards some work, so the caller must limit how often it calls this function.
+    ///
+    /// # Errors
+    /// If the server is stopping, or if the inbox of the first shard, which handles this request, is full.
+    pub async fn gather(&self, command: FourLetterCommand) -> Result<Gathering, Unavailable> {
+        if self.shared.is_stopping.load(Ordering::Relaxed) {
+            return Err(Unavailable::Stopping);
+        }
+        let (reply, answer) = oneshot::channel();
+        match self.shards[0].try_send(ToShardInbox::Inspect(command, reply)) {
+            Ok(()) => answer.await.map_err(|_| Unavailable::Stopping),
+            Err(TrySendError::Full(_)) => Err(Unavailable::Unresponsive),
+            Err(TrySendError::Closed(_)) => Err(Unavailable::Stopping),
+        }
+    }
+
+    /// Adds the metrics of the HTTP interfaces to every later `mntr`. Only the first call has an effect.
+    pub fn include_figures(&self, figures: Arc<Mutex<Figures>>) {
+        self.shared.http_figures.get_or_init(|| figures);
+    }
+
+    /// Sets the mask that `gtmk` reports. It has no other effect.
+    pub fn set_trace_mask(&self, mask: i64) {
+        self.shared.trace_mask.store(mask, Ordering::Relaxed);
+    }
+}

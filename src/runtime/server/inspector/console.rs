@@ -1,0 +1,76 @@
+//! Lets the web console query the server's client ports, sessions, connections and watches. Only the console makes
+//! these queries. This module also provides the connections that the console uses for its writes.
+
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::sync::PoisonError;
+
+use tokio::sync::oneshot;
+use zoo_core::wire::acl::Id;
+
+use super::{Inspector, Unavailable};
+use crate::rt::inbox::{Sender, TrySendError};
+use crate::rt::listener::Accepted;
+use crate::server::shard::{Door, Findings, Survey, ToShardInbox};
+
+/// An open client port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClientPort {
+    /// The address on which the port listens.
+    pub address: SocketAddr,
+    /// Whether the port accepts clients without TLS.
+    pub accepts_plaintext: bool,
+    /// Whether the port accepts TLS clients.
+    pub accepts_tls: bool,
+}
+
+impl Inspector {
+    /// The client ports that are open now. A reconfiguration can move them.
+    pub fn client_ports(&self) -> Vec<ClientPort> {
+        let doors = self.shared.doors.lock().unwrap_or_else(PoisonError::into_inner);
+        let port = |&(address, door): &(SocketAddr, Door)| ClientPort {
+            address,
+            accepts_plaintext: door != Door::Secure,
+            accepts_tls: door != Door::Plain,
+        };
+        doors.iter().map(port).collect()
+    }
+
+    /// Lists the connections or watches that `survey` asks for, querying one shard after another. The caller must limit
+    /// how often it calls this.
+    ///
+    /// # Errors
+    /// If the server is stopping, or if a shard's inbox is full.
+    pub async fn survey(&self, survey: &Survey) -> Result<Findings, Unavailable> {
+        let mut all = Findings::default();
+        for shard in self.shards.iter() {
+            let (reply, answer) = oneshot::channel();
+            send(shard, ToShardInbox::Survey(survey.clone(), reply))?;
+            let mut findings = answer.await.map_err(|_| Unavailable::Stopping)?;
+            all.connections.append(&mut findings.connections);
+            all.paths.append(&mut findings.paths);
+            all.is_partial |= findings.is_partial;
+        }
+        Ok(all)
+    }
+
+    /// Hands a nonblocking stream socket to the server. The server treats it as a client connection from `peer` that
+    /// has already authenticated as `identities`. The connection limits do not apply, so the caller must limit the
+    /// number of these connections.
+    ///
+    /// The connection is served by the shard that also answers [`Inspector::gather`]. So a later query sees the writes
+    /// made through this connection.
+    ///
+    /// # Errors
+    /// If the server is stopping, or if the shard's inbox is full.
+    pub fn connect(&self, socket: OwnedFd, peer: SocketAddr, identities: Vec<Id<'static>>) -> Result<(), Unavailable> {
+        send(&self.shards[0], ToShardInbox::Authenticated(Accepted { fd: socket, peer }, identities))
+    }
+}
+
+fn send(shard: &Sender<ToShardInbox>, message: ToShardInbox) -> Result<(), Unavailable> {
+    shard.try_send(message).map_err(|error| match error {
+        TrySendError::Full(_) => Unavailable::Unresponsive,
+        TrySendError::Closed(_) => Unavailable::Stopping,
+    })
+}

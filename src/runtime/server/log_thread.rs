@@ -1,0 +1,227 @@
+//! The thread that runs the log core. It is pinned to a CPU core, owns the disk and sleeps in its own io_uring.
+//!
+//! The thread takes commands from its inbox, lets the log core run one step, and sleeps until a disk operation
+//! completes or a command arrives. The log core makes all decisions.
+
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use zoo_core::quorum::Membership;
+use zoo_core::storage::StorageError;
+use zoo_core::storage::core::{Command, LogCore, Report};
+use zoo_core::storage::disk::Disk;
+use zoo_core::storage::recovery;
+
+use crate::rt::inbox::{Receiver, Sender};
+use crate::rt::{clock, process};
+
+use super::disk_watch::{DiskWatch, SlowOperations};
+use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
+use super::options::ConfigStore;
+
+/// Maximum number of commands taken from the inbox at a time.
+const INBOX_TAKE_MAX: usize = 64;
+
+/// How long the thread sleeps between two slices of background work (a snapshot or a purge). The sleep keeps the disk
+/// free for log writes. It also gives other threads on the same core time to answer clients whose writes are now
+/// durable. If a batch must be written, the thread skips the sleep or wakes up early.
+const SLICE_PAUSE: Duration = Duration::from_micros(100);
+
+/// Why the thread ended.
+#[derive(Debug)]
+pub(super) enum Ended {
+    /// The thread was asked to stop.
+    Closed,
+    /// The disk failed or returned corrupted data.
+    Failed(StorageError),
+}
+
+/// Runs the log core on the calling thread until the core is closed or the disk fails. The caller reports a failure to
+/// the replica ([`LogMessage::Failed`]).
+pub(super) fn run(
+    mut disk: Box<dyn Disk>,
+    mut core: LogCore,
+    how_to_recover: &recovery::Options,
+    config_store: Option<&dyn ConfigStore>,
+    mut inbox: Receiver<LogCommand>,
+    to_replica: &Sender<ToReplicaInbox>,
+    watched: (&DiskWatch, Duration),
+) -> Ended {
+    let (watch, warning_threshold) = watched;
+    let mut reporter = Reporter { to_replica, slow: SlowOperations::new(warning_threshold) };
+    let mut commands = Vec::with_capacity(INBOX_TAKE_MAX);
+    let mut completions = Vec::new();
+    loop {
+        // If this call empties the inbox, the thread can safely sleep in `disk.wait` below, because any new command
+        // wakes it. The call fails only if the replica is gone.
+        let Ok(taken) = inbox.try_recv_many(&mut commands, INBOX_TAKE_MAX) else { return Ended::Closed };
+        for command in commands.drain(..) {
+            match command {
+                LogCommand::Core(Command::Tick) => tick(&mut core),
+                LogCommand::Core(command) => core.handle(command),
+                LogCommand::Configure { committed, last_seen } => {
+                    reporter.send(save_configurations(config_store, &committed, last_seen.as_deref()));
+                }
+                LogCommand::Crash => return Ended::Closed,
+            }
+        }
+        let now = clock::now();
+        core.tell_time(now);
+        watch.works_since(Some(now));
+        let again = core.step(&mut *disk);
+        reporter.slow.stepped(now..clock::now());
+        watch.works_since(core.working_since());
+        let mut forwarded = reporter.forward(&mut core);
+        if matches!(forwarded, ControlFlow::Break(Interruption::Truncated)) {
+            core = match reporter.reload(core, &mut *disk, how_to_recover) {
+                Ok(core) => core,
+                Err(error) => return failed(error),
+            };
+            forwarded = reporter.forward(&mut core);
+        }
+        if let ControlFlow::Break(Interruption::Ended(ended)) = forwarded {
+            return ended;
+        }
+        if let Err(error) = disk.wait(taken < INBOX_TAKE_MAX && !again, &mut completions) {
+            return failed(error.into());
+        }
+        for completion in completions.drain(..) {
+            core.complete(completion);
+        }
+        // `forward` cannot return `Truncated` here, because only `core.step` reports a truncation, and it has not run
+        // since the previous `forward`.
+        if let ControlFlow::Break(Interruption::Ended(ended)) = reporter.forward(&mut core) {
+            return ended;
+        }
+        if !core.is_appending()
+            && let Some(span) = reporter.slow.settled(clock::now)
+        {
+            reporter.send(LogMessage::SlowDisk(span));
+        }
+        // Pause only if the inbox is empty. A batch that is already queued would not wake this thread from the pause.
+        if core.is_quiet()
+            && inbox.is_empty()
+            && let Some(rest) = core.rest()
+        {
+            disk.pause(rest.max(SLICE_PAUSE));
+        }
+    }
+}
+
+/// Sends a tick to the log core. If the log has just become idle, releases free memory to the operating system.
+fn tick(core: &mut LogCore) {
+    let had_rested = core.has_rested();
+    core.handle(Command::Tick);
+    if core.has_rested() && !had_rested {
+        process::give_back_memory();
+    }
+}
+
+fn save_configurations(
+    store: Option<&dyn ConfigStore>,
+    committed: &Membership,
+    last_seen: Option<&Membership>,
+) -> LogMessage {
+    let Some(Err(error)) = store.map(|store| store.save(committed, last_seen)) else { return LogMessage::Configured };
+    tracing::error!(
+        target: "storage",
+        %error,
+        "cannot save the ensemble's configuration, leaving the quorum and retrying; free disk space or make dataDir writable"
+    );
+    LogMessage::ConfigureFailed
+}
+
+/// Passes the results of the log thread to the replica.
+struct Reporter<'a> {
+    to_replica: &'a Sender<ToReplicaInbox>,
+    slow: SlowOperations,
+}
+
+/// A report that the log thread must handle itself.
+enum Interruption {
+    /// The log was truncated, and the state must be reloaded.
+    Truncated,
+    /// The log core has closed or failed.
+    Ended(Ended),
+}
+
+impl Reporter<'_> {
+    fn send(&self, message: LogMessage) {
+        // If the replica is gone, the message is no longer needed.
+        let _ = self.to_replica.send_blocking(ToReplicaInbox::Log(message));
+    }
+
+    /// Forwards the core's reports.
+    fn forward(&mut self, core: &mut LogCore) -> ControlFlow<Interruption> {
+        while let Some(report) = core.poll_report() {
+            log_report(&report);
+            match report {
+                Report::Truncated { .. } => return ControlFlow::Break(Interruption::Truncated),
+                Report::Failed(error) => return ControlFlow::Break(Interruption::Ended(failed(error))),
+                Report::Closed => return ControlFlow::Break(Interruption::Ended(Ended::Closed)),
+                Report::Purged { .. } => continue,
+                Report::Durable { through, took } => {
+                    if let Some(span) = self.slow.written(took, through, clock::now) {
+                        self.send(LogMessage::SlowDisk(span));
+                    }
+                }
+                _ => {}
+            }
+            self.send(LogMessage::Report(report));
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Reloads the data from disk after a log truncation. Sends the recovered state to the replica, and returns the
+    /// reopened log core.
+    fn reload(&self, core: LogCore, disk: &mut dyn Disk, how: &recovery::Options) -> Result<LogCore, StorageError> {
+        let (core, recovered) = recovery::reload(core, disk, how, &mut |_| {})?;
+        tracing::info!(target: "storage", zxid = %recovered.tree.view().zxid(), "reloaded data after log truncation");
+        self.send(LogMessage::Reloaded(Box::new(recovered.into())));
+        Ok(core)
+    }
+}
+
+fn log_report(report: &Report) {
+    match report {
+        Report::SnapshotDone(done) => {
+            tracing::info!(target: "storage", zxid = %done.zxid, bytes = done.len, records = done.records, "snapshot written");
+        }
+        Report::SnapshotFailed { zxid, error } => {
+            tracing::error!(target: "storage", %zxid, %error, "writing a snapshot failed; no data was lost");
+        }
+        Report::Purged { files } => tracing::info!(target: "storage", ?files, "purged old snapshots or log segments"),
+        Report::Truncated { through } => {
+            tracing::warn!(target: "storage", last_kept = %through, "truncated the log at the leader's request");
+        }
+        Report::TruncateImpossible { to, error } => {
+            tracing::warn!(
+                target: "storage",
+                to_zxid = %to, %error,
+                "cannot truncate the log to match the leader's, requesting a full snapshot instead"
+            );
+        }
+        Report::EpochsFailed { error } => tracing::error!(
+            target: "storage",
+            %error, "no disk space to save the epoch; this server cannot lead or follow until space is freed"
+        ),
+        Report::Installed { zxid } => tracing::info!(target: "storage", %zxid, "installed snapshot from leader"),
+        Report::InstallFailed { zxid, error } => {
+            tracing::error!(
+                target: "storage",
+                %zxid, %error,
+                "no disk space for the leader's snapshot; this server keeps its old data and cannot follow until space \
+                 is freed"
+            );
+        }
+        _ => {}
+    }
+}
+
+fn failed(error: StorageError) -> Ended {
+    tracing::error!(
+        target: "storage",
+        %error, "disk failure, shutting down; acknowledged writes are recovered on restart"
+    );
+    Ended::Failed(error)
+}

@@ -1,0 +1,49 @@
+//! The messages in the inboxes of the replica and of the log thread.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use zoo_core::quorum::Membership;
+use zoo_core::replica::event::Reloaded;
+use zoo_core::replica::message::ShardBatch;
+use zoo_core::storage::core::{Command, Report};
+use zoo_core::time::Instant;
+
+/// A message to the replica.
+pub(super) enum ToReplicaInbox {
+    /// A batch of messages from a shard.
+    Shard(ShardBatch),
+    /// From the log thread.
+    Log(LogMessage),
+    /// Finish the accepted requests, then exit.
+    Stop,
+    /// Exit as in a power failure: nothing more is made durable or sent.
+    Crash,
+}
+
+/// A message from the replica to the log thread.
+pub(super) enum LogCommand {
+    /// A command for the log core.
+    Core(Command),
+    /// Save these configurations before running later commands. Answered by [`LogMessage::Configured`] or
+    /// [`LogMessage::ConfigureFailed`].
+    Configure { committed: Arc<Membership>, last_seen: Option<Arc<Membership>> },
+    /// Exit at once, as in a power failure.
+    Crash,
+}
+
+/// A message from the log thread to the replica.
+pub(super) enum LogMessage {
+    /// A report from the log core.
+    Report(Report),
+    /// The state that was read back from disk after the log was truncated.
+    Reloaded(Box<Reloaded>),
+    /// The ensemble configurations from a `Configure` command have been saved durably.
+    Configured,
+    /// The configurations could not be saved. The reason was logged.
+    ConfigureFailed,
+    /// A disk operation exceeded the warning threshold. The range holds its start and end times.
+    SlowDisk(Range<Instant>),
+    /// The disk failed. Pending records will never become durable.
+    Failed,
+}

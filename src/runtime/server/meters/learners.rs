@@ -1,0 +1,87 @@
+//! Measures two delays for each learner: how long data waits in the send queue, and how long the learner takes to
+//! acknowledge a proposal. Both delays are sampled: at most one measurement of each is in progress at a time.
+
+use std::collections::BTreeMap;
+
+use zoo_core::ids::{ServerId, Zxid};
+use zoo_core::replica::event::LinkId;
+use zoo_core::replica::{LearnerRank, Replica};
+use zoo_core::time::Instant;
+
+use super::Turn;
+use crate::admin::keyed::LearnerFigures;
+use crate::server::peers::{Peers, SendQueue};
+
+/// The maximum number of learners that get their own metrics. A voter gets its metrics even when this limit is reached.
+///
+/// With `zoo.quorum.acceptUnknown`, a peer can connect under any id that it chooses. Without the limit, it could create
+/// any number of metrics.
+const LEARNERS_MAX: usize = 32;
+
+#[derive(Default)]
+pub(super) struct LearnerMeter(BTreeMap<ServerId, (LearnerFigures, Probe)>);
+
+/// The delay measurements that are in progress on one learner's connection.
+#[derive(Default)]
+struct Probe {
+    link: Option<LinkId>,
+    pushed_bytes: u64,
+    /// Measures how long output waits in the send queue, by tracking one queued byte until it is sent. Holds that
+    /// byte's offset in the connection's output, and the time at which it was queued.
+    unsent: Option<(u64, Instant)>,
+    /// The sampled proposal whose ACK has not arrived yet: its zxid, and when it was sent.
+    unacked: Option<(Zxid, Instant)>,
+}
+
+impl LearnerMeter {
+    pub(super) fn sample(&mut self, replica: &Replica, peers: &Peers, turn: &Turn, now: Instant) {
+        for learner in replica.learners().filter(|learner| learner.synced) {
+            if !self.0.contains_key(&learner.server) && !self.admits(replica.learner_rank(learner.link)) {
+                continue;
+            }
+            let (figures, probe) = self.0.entry(learner.server).or_default();
+            if probe.link != Some(learner.link) {
+                *probe = Probe { link: Some(learner.link), ..Probe::default() };
+            }
+            if let Some(queue) = peers.send_queue(learner.link) {
+                probe.sample_queue(figures, &queue, turn, now);
+            }
+            if !learner.observer {
+                probe.sample_ack(figures, learner.acked, turn);
+            }
+        }
+    }
+
+    fn admits(&self, rank: LearnerRank) -> bool {
+        match rank {
+            LearnerRank::Voter => true,
+            LearnerRank::Observer => self.0.len() < LEARNERS_MAX,
+            LearnerRank::Stranger => false,
+        }
+    }
+
+    pub(super) fn figures(&self) -> BTreeMap<ServerId, LearnerFigures> {
+        self.0.iter().map(|(server, (figures, _))| (*server, figures.clone())).collect()
+    }
+}
+
+impl Probe {
+    fn sample_queue(&mut self, figures: &mut LearnerFigures, queue: &SendQueue, turn: &Turn, now: Instant) {
+        if std::mem::replace(&mut self.pushed_bytes, queue.pushed_bytes) != queue.pushed_bytes {
+            figures.queue_size.record(queue.len as u64);
+            self.unsent.get_or_insert((queue.pushed_bytes, turn.handled_at));
+        }
+        if let Some((_, since)) = self.unsent.take_if(|(position, _)| *position <= queue.sent_bytes) {
+            figures.queue_time.record_n(now.since(since), 1);
+        }
+    }
+
+    fn sample_ack(&mut self, figures: &mut LearnerFigures, acked: Zxid, turn: &Turn) {
+        if let Some((_, since)) = self.unacked.take_if(|(zxid, _)| *zxid <= acked) {
+            figures.ack_latency.get_or_insert_default().record_n(turn.handled_at.since(since), 1);
+        }
+        if let Some(zxid) = turn.last_appended {
+            self.unacked.get_or_insert((zxid, turn.handled_at));
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! Collects metrics of the write path. Collection runs only if `mntr` or an HTTP interface is enabled, because nothing
+//! else reports these metrics.
+//!
+//! The replica's event loop (`replica_shell`) updates the metrics once per turn or batch. The loop reuses timestamps
+//! that it already has, so the metrics need no extra clock reads.
+
+mod learners;
+mod log;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use zoo_core::ids::Zxid;
+use zoo_core::latency::{Distribution, Namespaces};
+use zoo_core::replica::Replica;
+use zoo_core::replica::batch::Published;
+use zoo_core::replica::message::{Part, Standing, WorkDone};
+use zoo_core::storage::disk::Took;
+use zoo_core::storage::log::Batch;
+use zoo_core::time::Instant;
+use zoo_core::wire::watch_event::EventType;
+
+use self::learners::LearnerMeter;
+use self::log::LogMeter;
+use super::peers::Peers;
+use crate::admin::figures::{Figures, Latency, Measure};
+use crate::admin::keyed::Keyed;
+use crate::admin::recorded::Recorded;
+
+#[derive(Default)]
+pub(super) struct Meters {
+    figures: Figures,
+    writes: Namespaces<Distribution>,
+    log: LogMeter,
+    learners: LearnerMeter,
+    /// The replica's totals at the end of the last turn.
+    before: WorkDone,
+    turn: Turn,
+    /// The sum of the values that `srst` has cleared on all threads. It is kept because Prometheus's counters must not
+    /// decrease.
+    before_reset: Option<Arc<Recorded>>,
+}
+
+/// One pass of the replica's event loop: it handles events, then starts a batch and performs the replica's actions.
+#[derive(Default)]
+struct Turn {
+    handled_at: Instant,
+    appended: u64,
+    last_appended: Option<Zxid>,
+    replies: u64,
+}
+
+impl Meters {
+    /// Records the time at which the replica finished handling this turn's events.
+    pub(super) fn handled(&mut self, now: Instant) {
+        self.turn.handled_at = now;
+    }
+
+    pub(super) fn appended(&mut self, batch: &Batch) {
+        let records = u64::from(batch.records());
+        self.turn.appended += records;
+        self.turn.last_appended = Some(batch.last());
+        self.log.appended(&mut self.figures, batch.last(), records, self.turn.handled_at);
+    }
+
+    pub(super) fn durable(&mut self, through: Zxid, took: Took, now: Instant) {
+        self.log.durable(&mut self.figures, through, took, now);
+    }
+
+    /// Called when the log is truncated or replaced. Forgets the batches that are not yet durable, because the log may
+    /// never report their sync.
+    pub(super) fn log_replaced(&mut self) {
+        self.log = LogMeter::default();
+    }
+
+    pub(super) fn published(&mut self, published: &Published) {
+        for segment in &published.segments {
+            self.turn.replies += segment.replies.iter().map(|replies| replies.len() as u64).sum::<u64>();
+            for change in segment.changes.iter().filter(|change| change.event != EventType::NodeChildrenChanged) {
+                if let Some(bytes) = self.writes.of_path(change.path.as_bytes()) {
+                    bytes.record(change.path.len() as u64 + u64::from(change.data_len));
+                }
+            }
+        }
+    }
+
+    /// Records the metrics of a turn that lasted from `woken` to `now`. Transactions are not timed individually: each
+    /// gets an equal share of the turn's time.
+    pub(super) fn end_turn(&mut self, replica: &Replica, peers: Option<&Peers>, woken: Instant, now: Instant) {
+        let (turn, done, figures) = (std::mem::take(&mut self.turn), replica.work_done(), &mut self.figures);
+        let before = std::mem::replace(&mut self.before, done);
+        let standing = replica.standing();
+        if matches!(standing, Standing::Standalone | Standing::Leading) {
+            let handling = turn.handled_at.since(woken);
+            share(figures, Measure::PrepTime, handling, done.transactions - before.transactions);
+            share(figures, Measure::ProposalTime, now.since(turn.handled_at), turn.appended);
+            figures.record_latency(Latency::CloseSessionPrep, handling, done.ended_sessions - before.ended_sessions);
+        }
+        let Some(peers) = peers else { return };
+        let of_others = done.commits.saturating_sub(before.commits + turn.replies);
+        figures.record_latency(Latency::ServerWriteCommitted, now.since(woken), of_others);
+        if standing == Standing::Leading {
+            self.learners.sample(replica, peers, &turn, now);
+        } else {
+            self.learners = LearnerMeter::default();
+        }
+    }
+
+    /// Resets all metrics (`srst`). `removed` holds the values that this reset has cleared on all threads. This
+    /// function adds them to `before_reset`, because Prometheus's counters must not decrease.
+    pub(super) fn reset(&mut self, mut removed: Recorded) {
+        if let Some(earlier) = &self.before_reset {
+            removed.add_earlier(earlier);
+        }
+        self.before_reset = Some(Arc::new(removed));
+        self.figures.reset();
+        self.writes = Namespaces::default();
+        self.learners = LearnerMeter::default();
+    }
+
+    /// The current metrics, wrapped as `Part`s for the response to a four-letter command.
+    pub(super) fn parts(&self) -> impl Iterator<Item = Part> {
+        let keyed = Keyed { writes: self.writes.clone(), learners: self.learners.figures(), ..Keyed::default() };
+        let before_reset = self.before_reset.clone().map(|recorded| Part(recorded));
+        [Part(Arc::new(self.figures.clone())), Part(Arc::new(keyed))].into_iter().chain(before_reset)
+    }
+}
+
+/// Divides `took` equally among `count` transactions, and records one sample for each.
+fn share(figures: &mut Figures, measure: Measure, took: Duration, count: u64) {
+    if let Some(each) = (took.as_micros() as u64 + count / 2).checked_div(count) {
+        figures.record_n(measure, each, count);
+    }
+}

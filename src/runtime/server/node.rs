@@ -1,0 +1,554 @@
+//! A complete server. Its parts start in dependency order and stop in reverse order.
+//!
+//! ```text
+//!  start:  folder (lock, self test) ▶ recovery ▶ ports ▶ log thread ▶ replica ▶ shards ▶ acceptor
+//!  stop:   acceptor ▶ replica drains ▶ log records its durable end ▶ shards flush responses
+//! ```
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_lite::future::zip;
+use thiserror::Error;
+use zoo_core::ids::Zxid;
+use zoo_core::pipeline::{Pipeline, TXN_OVERHEAD_BYTES};
+use zoo_core::replica::{self, LOG_ROOM_BESIDES_BYTES, Now, Replica};
+use zoo_core::session::{Sessions, first_id};
+use zoo_core::storage::StorageError;
+use zoo_core::storage::core::LogCore;
+use zoo_core::storage::disk::BLOCK_LEN;
+use zoo_core::storage::log::format::SEGMENT_LEN_MAX;
+use zoo_core::zab::{History, HistoryOptions};
+
+use crate::rt::executor::{self, Alarm, JoinHandle, spawn_local};
+use crate::rt::inbox::{self, Receiver, Sender};
+use crate::rt::listener::{BindError, Listener};
+use crate::rt::ring::OpenError;
+use crate::rt::{clock, limits, process};
+
+use super::acceptor::{ClientPlaces, Doorman, Limits};
+use super::disk_watch::DiskWatch;
+use super::inspector::Inspector;
+use super::log_thread::{self, Ended};
+use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
+use super::options::{ConfigStore, EnsembleOptions, Options};
+use super::peers;
+use super::replica_shell::{self, EnsembleWiring, Recovery, Wiring};
+use super::shard::{self, Door, SharedCounts, ToShardInbox};
+use super::storage_folder::{self, Folder, Recovered};
+use super::vitals::Vitals;
+
+/// The number of messages that a shard's inbox can hold. The limit can be low, because each message carries a whole
+/// batch.
+const SHARD_INBOX_MAX: usize = 1024;
+
+/// Capacity of the replica's inbox.
+const REPLICA_INBOX_MAX: usize = 1024;
+
+/// Maximum number of queued requests to change a listening port. Each request comes from a reconfiguration.
+const DOORMAN_INBOX_MAX: usize = 64;
+
+/// Capacity of the log thread's inbox, which must never fill up. The log thread blocks when the replica's inbox is
+/// full. If the replica could also block on the log thread's inbox, the two could deadlock.
+///
+/// The inbox is sized for the worst case, in which the disk hangs. A follower then keeps adding one batch per turn of
+/// its event loop. So does a leader whose followers form a quorum without it.
+///
+/// The number of these batches is still bounded. The replica sends a batch only after the log has granted disk space
+/// for it. The log grants at most two segments, and each batch uses at least one disk block. So the inbox needs one
+/// slot for each block of two segments.
+///
+/// The extra 1024 slots are for the few other commands. Unused slots take no memory.
+const LOG_INBOX_MAX: usize = 2 * (SEGMENT_LEN_MAX as usize / BLOCK_LEN) + 1024;
+
+/// The scheduler's time slices for threads that share a core. If a thread wakes up and has a shorter slice than the
+/// running thread, it runs at once. The slices therefore act as priorities.
+///
+/// The log thread has the highest priority, because all other work waits for the disk. A shard has the second highest,
+/// because a client is waiting for it. The replica has the lowest, because it has already handed over its work when the
+/// other two wake up.
+const LOG_TURN: Duration = limits::TURN_MIN;
+const SHARD_TURN: Duration = Duration::from_micros(200);
+const REPLICA_TURN: Duration = Duration::from_micros(300);
+
+/// Why a server did not start.
+#[derive(Debug, Error)]
+pub enum StartError {
+    /// A port could not be opened.
+    #[error(transparent)]
+    Bind(#[from] BindError),
+    /// The data folder could not be opened.
+    #[error(transparent)]
+    Folder(#[from] OpenError),
+    /// The stored data could not be recovered.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    /// An executor could not be started.
+    #[error(transparent)]
+    Executor(#[from] executor::StartError),
+    /// A thread could not be started.
+    #[error("a thread could not be started: {0}")]
+    Thread(std::io::Error),
+}
+
+/// The number of entries in each io_uring of an embedded server's executor. It is small so that many servers can run at
+/// once. Some kernels count io_uring queues as locked memory, which is usually limited to 8 MiB (`ulimit -l`). With
+/// this value, one server locks at most 300 KiB, so more than 20 servers fit.
+const EMBEDDED_RING_DEPTH: usize = 256;
+
+/// Whether a server runs alone in its process, or is embedded in another program.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Hosting {
+    /// The process runs this one server until it exits.
+    Dedicated,
+    /// The process may start and stop many servers, so each server uses few resources. The replica shares the first
+    /// shard's executor, which has small io_uring queues. When the server stops, that executor is kept for a later
+    /// server to reuse.
+    Embedded,
+}
+
+impl Hosting {
+    fn executor_options(self) -> executor::Options {
+        let defaults = executor::Options::default();
+        match self {
+            Self::Dedicated => defaults,
+            Self::Embedded => executor::Options { ring_depth: EMBEDDED_RING_DEPTH, is_pooled: true, ..defaults },
+        }
+    }
+}
+
+/// A running server. If dropped, it keeps running until the process exits. [`Server::stop`] shuts it down cleanly.
+pub struct Server {
+    address: SocketAddr,
+    secure_address: Option<SocketAddr>,
+    is_direct: bool,
+    shared: Arc<SharedCounts>,
+    to_replica: Sender<ToReplicaInbox>,
+    to_shards: Arc<[Sender<ToShardInbox>]>,
+    has_failed: Arc<AtomicBool>,
+    log: thread::JoinHandle<Ended>,
+    /// The executors of the replica and the shards.
+    executors: Vec<JoinHandle>,
+}
+
+/// Why a server stopped unexpectedly.
+#[derive(Debug, Error)]
+pub enum ServerFailed {
+    /// The disk failed. The error was logged, and acknowledged writes are recovered on restart.
+    #[error("disk failure: {0}")]
+    Disk(StorageError),
+    /// A server thread panicked, which is a bug.
+    #[error("the thread {0} panicked, please report this bug")]
+    Panicked(String),
+}
+
+/// A listener and the kind of connections that it accepts.
+type OpenDoor = (Listener, Door);
+
+/// Opens the client ports. Also returns the plaintext address and the TLS address.
+fn open_doors(options: &Options) -> Result<(Vec<OpenDoor>, [Option<SocketAddr>; 2]), StartError> {
+    let is_unified = options.shard.tls.as_ref().is_some_and(|tls| tls.port_unification);
+    let plain = if is_unified { Door::Either } else { Door::Plain };
+    let mut doors = Vec::new();
+    let mut open = |address: Option<SocketAddr>, door| -> Result<Option<SocketAddr>, StartError> {
+        let Some(address) = address else { return Ok(None) };
+        let listener = Listener::bind(address, options.listen_backlog)?;
+        let address = listener.local_addr();
+        doors.push((listener, door));
+        Ok(Some(address))
+    };
+    let addresses = [open(options.listen, plain)?, open(options.secure_listen, Door::Secure)?];
+    assert!(options.secure_listen.is_none() || options.shard.tls.is_some(), "a TLS port needs TLS options");
+    Ok((doors, addresses))
+}
+
+/// Builds the in-memory history from the newest log records. The leader uses this history to synchronize learners.
+///
+/// The oldest record is left out. A history must know the zxid just before its first entry, and the oldest record
+/// supplies that zxid.
+fn history(options: HistoryOptions, zxid: Zxid, records: Vec<(Zxid, Bytes)>) -> History {
+    match records.first() {
+        Some(&(base, _)) if records.last().is_some_and(|(last, _)| *last == zxid) => {
+            History::recovered(options, base, records.into_iter().skip(1))
+        }
+        _ => History::new(options, zxid),
+    }
+}
+
+/// Makes the limits on log records, transactions and proposals agree with each other.
+fn align_lengths(options: &mut Options) {
+    // When disk space is low, the log creates shorter segments, but it must still have room for `record_len` bytes. An
+    // ensemble member needs room for the largest possible record, because it must also log writes that other servers
+    // accepted. A standalone server needs room only for the records of one request. That is one record, or two if the
+    // request upgrades a local session to a global one.
+    let record_len = match &options.ensemble {
+        Some(_) => options.storage.record_len_max,
+        None => options.pipeline.txn_bytes_max.saturating_add(2 * TXN_OVERHEAD_BYTES),
+    };
+    let storage = options.storage.clone().with_room_besides(LOG_ROOM_BESIDES_BYTES);
+    options.storage = storage.with_short_segments(record_len, LOG_ROOM_BESIDES_BYTES);
+    let record_len_max = options.storage.record_len_max;
+    let txn_bytes_max = &mut options.pipeline.txn_bytes_max;
+    *txn_bytes_max = record_len_max.saturating_sub(TXN_OVERHEAD_BYTES).min(*txn_bytes_max);
+    if let Some(ensemble) = &mut options.ensemble {
+        // A leader's proposal must fit into one log record.
+        let bytes_max = &mut ensemble.replica.packet_bytes_max;
+        *bytes_max = record_len_max.min(*bytes_max);
+    }
+}
+
+/// The parts that only an ensemble member has.
+struct MemberParts {
+    replica: replica::EnsembleOptions,
+    wiring: EnsembleWiring,
+    config_store: Option<Arc<dyn ConfigStore>>,
+}
+
+/// Opens the election port and takes the ensemble options out of `options`. Returns `None` for a standalone server.
+fn take_member_parts(options: &mut Options, doorman: Sender<ClientPlaces>) -> Result<Option<MemberParts>, StartError> {
+    let Some(EnsembleOptions { mut replica, peers, config_store }) = options.ensemble.take() else { return Ok(None) };
+    let election_port = peers::open_election_port(&peers)?;
+    replica.data_folders = vec![options.snapshot_folder.clone(), options.log_folder.clone()];
+    replica.data_folders.dedup();
+    let wiring = EnsembleWiring { peers, election_port, log_folder: options.log_folder.clone(), doorman };
+    Ok(Some(MemberParts { replica, wiring, config_store }))
+}
+
+/// Builds the replica from the recovered state. Also returns the log core, which the log thread takes over.
+fn build_replica(
+    options: &Options,
+    member: Option<replica::EnsembleOptions>,
+    recovered: Recovered,
+) -> (Replica, LogCore) {
+    let now = Now { instant: clock::now(), wall: clock::wall() };
+    let mut sessions = Sessions::new(options.shard.tick_ms, first_id(options.server_id, now.wall));
+    for (session, timeout_ms) in recovered.sessions {
+        sessions.add(session, timeout_ms, None, now.instant);
+    }
+    let zxid = recovered.tree.view().zxid();
+    let mut pipeline = Pipeline::new(options.pipeline.clone(), recovered.tree, sessions, zxid);
+    if options.session_keys {
+        pipeline.use_session_keys(process::random_bytes());
+    }
+    let mut replica = match member {
+        None => Replica::new(options.replica.clone(), pipeline, now),
+        Some(member) => {
+            let history = history(member.history, zxid, recovered.history);
+            Replica::join(options.replica.clone(), member, pipeline, recovered.epochs, history, now)
+        }
+    };
+    replica.note_snapshot_len(recovered.snapshot_len);
+    (replica, recovered.core)
+}
+
+/// The sending ends of all threads' inboxes.
+#[derive(Clone)]
+struct Senders {
+    log: Sender<LogCommand>,
+    replica: Sender<ToReplicaInbox>,
+    shards: Vec<Sender<ToShardInbox>>,
+    has_failed: Arc<AtomicBool>,
+}
+
+/// The receiving ends of [`Senders`].
+struct Inboxes {
+    log: Receiver<LogCommand>,
+    replica: Receiver<ToReplicaInbox>,
+    shards: Vec<Receiver<ToShardInbox>>,
+}
+
+impl Senders {
+    fn new(shard_count: usize) -> (Self, Inboxes) {
+        let (log, log_inbox) = inbox::channel(LOG_INBOX_MAX);
+        let (replica, replica_inbox) = inbox::channel(REPLICA_INBOX_MAX);
+        let (shards, shard_inboxes) = (0..shard_count).map(|_| inbox::channel(SHARD_INBOX_MAX)).unzip();
+        let inboxes = Inboxes { log: log_inbox, replica: replica_inbox, shards: shard_inboxes };
+        (Self { log, replica, shards, has_failed: Arc::default() }, inboxes)
+    }
+
+    /// Stops all threads because one has failed. If the other threads kept running, the server would accept connections
+    /// and never respond.
+    fn abort(&self) {
+        self.has_failed.store(true, Ordering::SeqCst);
+        self.log.close();
+        self.replica.close();
+        self.shards.iter().for_each(Sender::close);
+    }
+
+    /// Returns an alarm that aborts the server if a thread panics.
+    fn alarm(&self) -> Alarm {
+        let senders = self.clone();
+        Alarm::new(move || senders.abort())
+    }
+}
+
+/// The state that the log thread takes over.
+struct LogParts {
+    folder: Folder,
+    core: LogCore,
+    config_store: Option<Arc<dyn ConfigStore>>,
+    inbox: Receiver<LogCommand>,
+    disk_watch: Arc<DiskWatch>,
+}
+
+fn spawn_log(options: &Options, parts: LogParts, senders: &Senders) -> Result<thread::JoinHandle<Ended>, StartError> {
+    let LogParts { folder, core, config_store, mut inbox, disk_watch } = parts;
+    inbox.attach_doorbell(&folder.doorbell);
+    let (reports, has_failed, alarm) = (senders.replica.clone(), senders.has_failed.clone(), senders.alarm());
+    let (disk, how, sync_warning) = (folder.disk, storage_folder::how_to_recover(options), options.sync_warning);
+    limits::spawn_thread("zoo-log", options.cores.log, move || {
+        let _guard = alarm.guard();
+        limits::take_short_turns(LOG_TURN);
+        let ended =
+            log_thread::run(disk, core, &how, config_store.as_deref(), inbox, &reports, (&disk_watch, sync_warning));
+        if matches!(ended, Ended::Failed(_)) {
+            has_failed.store(true, Ordering::SeqCst);
+            let _ = reports.send_blocking(ToReplicaInbox::Log(LogMessage::Failed));
+        }
+        ended
+    })
+    .map_err(StartError::Thread)
+}
+
+/// The state that startup hands over to the executors of the replica and the shards.
+struct ExecutorParts {
+    replica: Replica,
+    replica_inbox: Receiver<ToReplicaInbox>,
+    wiring: Wiring,
+    shard_inboxes: Vec<Receiver<ToShardInbox>>,
+    doors: Vec<OpenDoor>,
+    doorman_inbox: Receiver<ClientPlaces>,
+}
+
+/// Starts the replica and the shards. Adds each executor to `started`, so that the caller can stop them if a later one
+/// fails to start.
+fn spawn_executors(
+    options: Options,
+    hosting: Hosting,
+    parts: ExecutorParts,
+    senders: &Senders,
+    started: &mut Vec<JoinHandle>,
+) -> Result<(), StartError> {
+    let ExecutorParts { replica, replica_inbox, wiring, shard_inboxes, doors, doorman_inbox } = parts;
+    let cores = &options.cores;
+    let executor_options =
+        |turn| executor::Options { spin: cores.spin, turn, alarm: Some(senders.alarm()), ..hosting.executor_options() };
+    let (standing, version, shared) = (replica.standing(), replica.published_version().clone(), wiring.shared.clone());
+    let replica = move || replica_shell::run(replica, replica_inbox, wiring);
+    // If the first shard and the replica share a core, they also share an executor. Their messages then need no thread
+    // wake-up.
+    let shares_core = cores.replica.is_some() && cores.shards.first() == Some(&cores.replica);
+    let mut with_shard = None;
+    if shares_core || hosting == Hosting::Embedded {
+        with_shard = Some(replica);
+    } else {
+        started.push(executor::spawn("zoo-replica", cores.replica, executor_options(REPLICA_TURN), replica)?);
+    }
+
+    let shard_options = Arc::new(options.shard);
+    let limits = Limits {
+        per_address: options.connections_per_address_max,
+        total: options.connections_max,
+        files: limits::open_files().map_or(u64::MAX, |limit| limit.soft),
+    };
+    let mut doors = Some((doors, doorman_inbox));
+    let backlog = options.listen_backlog;
+    for (number, (core, inbox)) in cores.shards.iter().zip(shard_inboxes).enumerate() {
+        let number = u8::try_from(number).expect("there are at most 256 shards");
+        let (shard_options, shared, version) = (shard_options.clone(), shared.clone(), version.clone());
+        let (to_replica, to_shards) = (senders.replica.clone(), senders.shards.clone());
+        // The first shard accepts connections for all shards.
+        let doors = doors.take();
+        let replica = with_shard.take();
+        let run = move || async move {
+            if let Some((doors, doorman_inbox)) = doors {
+                let mut doorman = Doorman::new(limits, backlog, shared.clone(), to_shards.clone());
+                doors.into_iter().for_each(|(listener, door)| doorman.open(listener, door));
+                spawn_local(doorman.stay(doorman_inbox));
+            }
+            let inbox = (to_shards[usize::from(number)].clone(), inbox);
+            let shard = shard::run(number, shard_options, shared, (standing, version), inbox, to_replica);
+            match replica {
+                // Run the replica and the shard in one task, which ends only when both have finished. With separate
+                // tasks, the executor would stop when the shard exits. The replica could then be dropped before it has
+                // notified the other threads.
+                Some(replica) => drop(zip(replica(), shard).await),
+                None => shard.await,
+            }
+        };
+        started.push(executor::spawn(&format!("zoo-shard-{number}"), *core, executor_options(SHARD_TURN), run)?);
+    }
+    Ok(())
+}
+
+impl Server {
+    /// Recovers the stored data and starts serving.
+    ///
+    /// # Errors
+    /// The error names the problem, its location and the remedy. A failed start leaves no thread running, no port open
+    /// and no lock held.
+    pub fn start(options: Options) -> Result<Self, StartError> {
+        Self::start_hosted(options, Hosting::Dedicated)
+    }
+
+    /// Like [`Server::start`], but `hosting` says whether the server has its own process or is embedded in another
+    /// program.
+    pub(super) fn start_hosted(mut options: Options, hosting: Hosting) -> Result<Self, StartError> {
+        if let Err(error) = limits::raise_open_files() {
+            tracing::warn!(
+                target: "server",
+                %error,
+                "cannot raise the open file limit; connections may fail under load; raise ulimit -n and restart"
+            );
+        }
+        align_lengths(&mut options);
+        let mut folder = storage_folder::open(&options)?;
+        let is_direct = folder.is_direct;
+        let begun = clock::now();
+        let recovered = storage_folder::recover(&mut folder, &options)?;
+        let recovery = Recovery {
+            took: clock::now().since(begun),
+            snapshot_took: recovered.snapshot_took,
+            log_took: recovered.log_took,
+            transactions: recovered.transactions,
+        };
+
+        let (doors, [address, secure_address]) = open_doors(&options)?;
+        let about = Arc::make_mut(&mut options.shard.about);
+        about.client_port = address.map_or(0, |address| address.port());
+        about.told.conf.secure_client_port = secure_address.map_or(-1, |address| address.port().into());
+        let (to_doorman, doorman_inbox) = inbox::channel(DOORMAN_INBOX_MAX);
+        let (member, ensemble, config_store) = match take_member_parts(&mut options, to_doorman)? {
+            Some(parts) => (Some(parts.replica), Some(parts.wiring), parts.config_store),
+            None => (None, None, None),
+        };
+
+        let init_limit = member.as_ref().map_or(0, |member| member.zab.init_limit);
+        let (replica, core) = build_replica(&options, member, recovered);
+        let (senders, inboxes) = Senders::new(options.cores.shards.len());
+        let disk_watch = Arc::new(DiskWatch::default());
+        let log_parts = LogParts { folder, core, config_store, inbox: inboxes.log, disk_watch: disk_watch.clone() };
+        let vitals = Vitals::new(&options, init_limit, replica.condition(), disk_watch.clone(), clock::now());
+        let shared = SharedCounts::new(options.cores.shards.len(), replica.published_version());
+        let mut server = Self {
+            address: address.or(secure_address).expect("a server has a client port"),
+            secure_address,
+            is_direct,
+            shared: Arc::new(SharedCounts { vitals, ..shared }),
+            to_replica: senders.replica.clone(),
+            to_shards: senders.shards.as_slice().into(),
+            has_failed: senders.has_failed.clone(),
+            log: spawn_log(&options, log_parts, &senders)?,
+            executors: Vec::new(),
+        };
+
+        let wiring = Wiring {
+            shards: senders.shards.clone(),
+            shared: server.shared.clone(),
+            log: senders.log.clone(),
+            tick: Duration::from_millis(u64::from((options.shard.tick_ms / 4).clamp(20, 500))),
+            drain_timeout: options.shard.drain_timeout,
+            recovery,
+            ensemble,
+            disk_watch,
+            sync_warning: options.sync_warning,
+            is_monitored: options.shard.is_monitored(),
+            audit: options.audit.take(),
+        };
+        let (replica_inbox, shard_inboxes) = (inboxes.replica, inboxes.shards);
+        let parts = ExecutorParts { replica, replica_inbox, wiring, shard_inboxes, doors, doorman_inbox };
+        if let Err(error) = spawn_executors(options, hosting, parts, &senders, &mut server.executors) {
+            senders.abort();
+            // Ignore the result of `wait`: any failure that it reports is a consequence of `error`.
+            let _ = server.wait();
+            return Err(error);
+        }
+        Ok(server)
+    }
+
+    /// The plaintext listen address, or the TLS address if there is no plaintext port.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// The TLS listen address (`secureClientPort`).
+    pub fn secure_address(&self) -> Option<SocketAddr> {
+        self.secure_address
+    }
+
+    /// Whether the server's files bypass the page cache.
+    pub fn is_direct(&self) -> bool {
+        self.is_direct
+    }
+
+    /// Returns a handle that reports the server's status to other threads.
+    pub fn inspector(&self) -> Inspector {
+        Inspector::new(self.to_shards.clone(), self.shared.clone())
+    }
+
+    /// Returns a function that starts a clean shutdown from any thread. The server finishes the accepted requests, and
+    /// then [`Server::wait`] returns.
+    pub fn stopper(&self) -> impl Fn() + Send + Sync + 'static {
+        let (shared, to_replica) = (self.shared.clone(), self.to_replica.clone());
+        move || {
+            shared.is_stopping.store(true, Ordering::Relaxed);
+            // If the replica is gone, the server is already stopping.
+            let _ = to_replica.send_blocking(ToReplicaInbox::Stop);
+        }
+    }
+
+    /// Whether the server is stopping or one of its threads has exited. If so, [`Server::wait`] returns soon.
+    pub fn has_ended(&self) -> bool {
+        self.has_failed.load(Ordering::SeqCst)
+            || self.shared.is_stopping.load(Ordering::Relaxed)
+            || self.log.is_finished()
+            || self.executors.iter().any(JoinHandle::is_finished)
+    }
+
+    /// Waits until the server has ended.
+    ///
+    /// # Errors
+    /// If the server stopped because of a disk failure or a panic.
+    pub fn wait(self) -> Result<(), ServerFailed> {
+        let log = self.log.join();
+        let mut panicked = None;
+        for executor in self.executors {
+            if let Err(executor::Panicked { name }) = executor.join() {
+                panicked.get_or_insert(name);
+            }
+        }
+        match (panicked, log) {
+            (Some(name), _) => Err(ServerFailed::Panicked(name)),
+            (None, Err(_)) => Err(ServerFailed::Panicked("zoo-log".to_owned())),
+            (None, Ok(Ended::Failed(error))) => Err(ServerFailed::Disk(error)),
+            (None, Ok(Ended::Closed)) => Ok(()),
+        }
+    }
+
+    /// Lets tests send the replica messages that no shard would send.
+    #[cfg(test)]
+    pub(super) fn replica_inbox(&self) -> &Sender<ToReplicaInbox> {
+        &self.to_replica
+    }
+
+    /// Shuts down cleanly and waits until the server has stopped.
+    pub fn stop(self) {
+        self.stopper()();
+        if let Err(error) = self.wait() {
+            tracing::error!(target: "server", %error, "the server did not shut down cleanly");
+        }
+    }
+
+    /// Simulates a power failure: pending work is abandoned, and nothing more is made durable.
+    pub fn crash(self) {
+        self.shared.is_stopping.store(true, Ordering::Relaxed);
+        let _ = self.to_replica.send_blocking(ToReplicaInbox::Crash);
+        if let Err(error) = self.wait() {
+            tracing::error!(target: "server", %error, "the server did not shut down cleanly");
+        }
+    }
+}

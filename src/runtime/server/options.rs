@@ -1,0 +1,361 @@
+//! The server's startup options. `config` fills them from the operator's configuration.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use zoo_core::ids::ServerId;
+use zoo_core::pipeline;
+use zoo_core::quorum::{Member, Membership};
+use zoo_core::replica;
+use zoo_core::storage;
+use zoo_core::time::Instant;
+use zoo_core::tree;
+
+use super::audit;
+use crate::admin;
+use crate::rt::memory::Memory;
+use crate::rt::{clock, process};
+use crate::tls;
+
+/// Options of a complete server.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// The plaintext client address. With `None`, clients can only connect by TLS.
+    pub listen: Option<SocketAddr>,
+    /// Where clients connect by TLS (`secureClientPort`); needs [`ShardOptions::tls`].
+    pub secure_listen: Option<SocketAddr>,
+    /// The maximum number of connections that may wait to be accepted.
+    pub listen_backlog: u32,
+    /// Where snapshots are kept.
+    pub snapshot_folder: PathBuf,
+    /// The folder for the log. It may be the same as the snapshot folder.
+    pub log_folder: PathBuf,
+    /// A random number that becomes the log's id if the folder is empty and a new log is created.
+    pub log_id: u64,
+    /// Threads that help to decode a snapshot.
+    pub recovery_threads: usize,
+    /// The server's id, which forms the top byte of its session ids.
+    pub server_id: ServerId,
+    /// Whether session passwords may be derived from a secret key (see `session::password`). If any member disables
+    /// this option, the whole ensemble derives passwords from the session id alone, as Apache does. Anyone who knows a
+    /// session's id can then compute its password.
+    pub session_keys: bool,
+    /// Assignment of threads to cores.
+    pub cores: Cores,
+    /// Maximum number of client connections from one address (`maxClientCnxns`). 0 means no limit.
+    pub connections_per_address_max: u32,
+    /// Maximum number of client connections in total (`maxCnxns`). 0 means no limit.
+    pub connections_max: u32,
+    /// Options of the shards.
+    pub shard: ShardOptions,
+    /// Options of the pipeline, which turns requests into transactions.
+    pub pipeline: pipeline::Options,
+    /// Options of the replica.
+    pub replica: replica::Options,
+    /// Options of the log core.
+    pub storage: storage::core::Options,
+    /// The server logs a warning if a log sync takes longer than this (`fsync.warningthresholdms`).
+    pub sync_warning: Duration,
+    /// Options of the data tree.
+    pub tree: tree::Options,
+    /// Ensemble options; `None` for a standalone server.
+    pub ensemble: Option<EnsembleOptions>,
+    /// The queue that receives the records of the audit log. `None` if auditing is off.
+    pub audit: Option<Arc<audit::Queue>>,
+    /// An injected fault that makes a chosen disk write or sync fail. Only for tests that run real processes.
+    pub fault: Option<crate::rt::faulty::Fault>,
+}
+
+impl Options {
+    /// Defaults for a standalone server with its data in `folder`, on a loopback port that the system chooses. Threads
+    /// are not pinned to cores. The `config` module and embedded servers both start from these values.
+    pub fn in_folder(folder: &Path) -> Self {
+        let hash_seed = process::random();
+        let pipeline = pipeline::Options::default();
+        let cores = Cores { shards: vec![None], replica: None, log: None, spin: Duration::ZERO };
+        let about = About {
+            told: admin::status::About::default(),
+            client_port: 0,
+            data_folder: folder.to_owned(),
+            log_folder: folder.to_owned(),
+            started: clock::now(),
+        };
+        Self {
+            listen: Some(SocketAddr::from(([127, 0, 0, 1], 0))),
+            secure_listen: None,
+            listen_backlog: 1024,
+            snapshot_folder: folder.to_owned(),
+            log_folder: folder.to_owned(),
+            log_id: process::random(),
+            recovery_threads: 1,
+            server_id: ServerId(0),
+            session_keys: true,
+            connections_per_address_max: 0,
+            connections_max: 0,
+            shard: ShardOptions {
+                frame_bytes_max: FRAME_BYTES_MAX,
+                queued_bytes_max: queued_bytes_max(cores.shards.len()),
+                held_bytes_max: held_bytes_max(cores.shards.len()),
+                watch_visits_max: WATCH_VISITS_MAX,
+                hash_seed,
+                auth: pipeline.auth.clone(),
+                enforced_schemes: BTreeSet::new(),
+                sasl: None,
+                tls: None,
+                sessionless_timeout: Duration::from_secs(10),
+                leader_serves: true,
+                tick_ms: 2000,
+                drain_timeout: Duration::from_millis(500),
+                whitelist: admin::Whitelist::parse(None, false),
+                is_inspected: false,
+                about: Arc::new(about),
+            },
+            replica: replica::Options {
+                shards: cores.shards.len(),
+                snapshot_txns_max: 100_000,
+                snapshot_bytes_max: 4 << 30,
+                container_check_interval_ms: 60_000,
+                containers_per_minute_max: 10_000,
+                seed: process::random(),
+            },
+            cores,
+            storage: storage::core::Options::default(),
+            sync_warning: SYNC_WARNING,
+            tree: tree::Options { hash_seed, digest_enabled: true, owners: pipeline.owners() },
+            pipeline,
+            ensemble: None,
+            audit: None,
+            fault: None,
+        }
+    }
+}
+
+/// Options of an ensemble member.
+#[derive(Clone, Debug)]
+pub struct EnsembleOptions {
+    /// The options for leader election and replication.
+    pub replica: replica::EnsembleOptions,
+    /// Connections to the other servers.
+    pub peers: PeerOptions,
+    /// Saves the configuration whenever it changes. If this is `None`, a restarted server uses its initial
+    /// configuration again.
+    pub config_store: Option<Arc<dyn ConfigStore>>,
+}
+
+/// Stores the ensemble's configurations. Called on the log thread, so a configuration is durable before any later log
+/// record.
+pub trait ConfigStore: fmt::Debug + Send + Sync {
+    /// Durably saves the `committed` configuration. Also saves `last_seen`, a newer proposed configuration, if there is
+    /// one.
+    ///
+    /// # Errors
+    /// A message for the operator that says what could not be written and why. After an error, the server does not
+    /// acknowledge the configuration. It leaves the quorum and retries, whereas Apache ZooKeeper continues despite the
+    /// error.
+    fn save(&self, committed: &Membership, last_seen: Option<&Membership>) -> Result<(), String>;
+}
+
+impl EnsembleOptions {
+    /// Uses Apache's defaults, with `tickTime` 2000, `initLimit` 10 and `syncLimit` 5.
+    pub fn new(my_id: ServerId, membership: Arc<Membership>) -> Self {
+        let replica = replica::EnsembleOptions::new(my_id, membership.clone());
+        Self { replica, peers: PeerOptions::new(my_id, membership), config_store: None }
+    }
+}
+
+/// Addresses, timeouts and limits for connections to the other servers.
+#[derive(Clone, Debug)]
+pub struct PeerOptions {
+    /// This server's id.
+    pub my_id: ServerId,
+    /// All servers and their addresses.
+    pub membership: Arc<Membership>,
+    /// This server's own member entry, with its addresses. `membership` lacks this entry if this server is about to
+    /// join or was removed.
+    pub own: Option<Member>,
+    /// A newer configuration that was proposed before the last shutdown, as in [`replica::EnsembleOptions`]. This
+    /// server must be able to connect to the members of that configuration, so that the reconfiguration can complete.
+    pub last_seen: Option<Arc<Membership>>,
+    /// Whether to listen for peers on all addresses of the machine (`quorumListenOnAllIPs`), not only on the configured
+    /// ones.
+    pub listen_on_all: bool,
+    /// Whether a member may have several addresses (`multiAddress.enabled`). This requires all servers to support the
+    /// feature.
+    pub multi_address: bool,
+    /// Maximum number of attempts to open the election port (`electionPortBindRetry`), or 0 for no limit. The attempts
+    /// are one second apart.
+    pub bind_tries_max: u32,
+    /// How long it may take to connect to an election port (`cnxTimeout`).
+    pub connect_timeout: Duration,
+    /// How long a peer may take to identify itself on the election port (`quorumCnxnTimeoutMs`).
+    pub handshake_timeout: Duration,
+    /// The total time allowed for all attempts to connect to the leader. It comes from `connectToLearnerMasterLimit`,
+    /// or from `initLimit` if that setting is 0.
+    pub dial_budget: Duration,
+    /// Delay between two attempts to connect to the leader (`leaderConnectDelayDuringRetryMs`).
+    pub dial_pause: Duration,
+    /// Maximum bytes queued for one learner or for the leader. Beyond it the connection is closed.
+    pub link_bytes_max: usize,
+}
+
+impl PeerOptions {
+    /// Uses Apache's defaults, with `tickTime` 2000, `initLimit` 10 and `syncLimit` 5.
+    pub fn new(my_id: ServerId, membership: Arc<Membership>) -> Self {
+        Self {
+            my_id,
+            own: membership.members.get(&my_id).cloned(),
+            membership,
+            last_seen: None,
+            listen_on_all: false,
+            multi_address: false,
+            bind_tries_max: 3,
+            connect_timeout: Duration::from_secs(5),
+            handshake_timeout: Duration::from_secs(10),
+            dial_budget: Duration::from_secs(20),
+            dial_pause: Duration::from_millis(100),
+            link_bytes_max: LINK_BYTES_MAX,
+        }
+    }
+}
+
+/// Default limit of a learner's send queue. It is large because proposals queue up while the learner receives a
+/// snapshot.
+pub const LINK_BYTES_MAX: usize = 1 << 30;
+
+/// Apache's default for `fsync.warningthresholdms`.
+pub const SYNC_WARNING: Duration = Duration::from_secs(1);
+
+/// Apache's default for `jute.maxbuffer`.
+pub const FRAME_BYTES_MAX: usize = 0xf_ffff;
+
+/// The default of [`ShardOptions::watch_visits_max`]. Visiting this many watches takes about 2 ms.
+pub const WATCH_VISITS_MAX: usize = 128 << 10;
+
+/// Server-wide limit on the bytes of requests that wait for the disk. On a machine with little memory,
+/// `WAITING_MEMORY_PART` sets a lower limit.
+const QUEUED_BYTES_MAX: usize = 256 << 20;
+
+/// Requests that wait for the disk may use up to `1 / WAITING_MEMORY_PART` of the memory. Unsent responses have a
+/// separate allowance of the same fraction.
+const WAITING_MEMORY_PART: u64 = 8;
+
+fn memory_for_waiting() -> usize {
+    let memory = Memory::find().map_or(0, |memory| memory.most());
+    usize::try_from(memory / WAITING_MEMORY_PART).unwrap_or(usize::MAX)
+}
+
+/// The [`ShardOptions::queued_bytes_max`] for this number of shards. The result is at least 16 MiB, so that several
+/// connections can always queue requests.
+pub fn queued_bytes_max(shards: usize) -> usize {
+    (QUEUED_BYTES_MAX.min(memory_for_waiting()) / shards).max(16 << 20)
+}
+
+/// Computes [`ShardOptions::held_bytes_max`], the limit for each shard, on a server that runs `shards` shards.
+pub fn held_bytes_max(shards: usize) -> usize {
+    (memory_for_waiting() / shards).max(1 << 20)
+}
+
+/// Assignment of threads to cores. `None` leaves a thread unpinned.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cores {
+    /// The core of each shard.
+    pub shards: Vec<Option<usize>>,
+    /// The CPU core on which the replica runs.
+    pub replica: Option<usize>,
+    /// The log thread's core.
+    pub log: Option<usize>,
+    /// How long executors look for work before they sleep.
+    pub spin: Duration,
+}
+
+/// Options of a shard.
+#[derive(Clone, Debug)]
+pub struct ShardOptions {
+    /// Maximum request size in bytes (`jute.maxbuffer`).
+    pub frame_bytes_max: usize,
+    /// The maximum total size of a shard's requests that wait for the disk, in bytes. Beyond this limit, the shard
+    /// stops reading from connections that would add more.
+    pub queued_bytes_max: usize,
+    /// Each shard's share of a server-wide memory limit, in bytes. The limit covers unsent responses, unsent events and
+    /// incomplete requests. A shard may exceed its share as long as the whole server stays within the limit. Once the
+    /// server exceeds the limit, a shard that is over its share closes the connection with the largest backlog.
+    pub held_bytes_max: usize,
+    /// How many watches a shard may visit without serving its other clients. If a batch triggers more, the shard fires
+    /// the rest in slices. Must be at least 1.
+    pub watch_visits_max: usize,
+    /// Seed of the watch table's hash.
+    pub hash_seed: u64,
+    /// Authentication and access control.
+    pub auth: pipeline::auth::Options,
+    /// A client must authenticate with one of these schemes before it sends other requests (`enforce.auth.schemes`). If
+    /// the set is empty, no authentication is required.
+    pub enforced_schemes: BTreeSet<String>,
+    /// SASL for clients. With `None`, a SASL request succeeds without authenticating the client.
+    pub sasl: Option<SaslOptions>,
+    /// The TLS options for clients, or `None` if TLS is disabled.
+    pub tls: Option<TlsOptions>,
+    /// How long a connection may take to establish a session. Once a connection has a session, the server closes the
+    /// connection if it is silent for the session timeout plus this value.
+    pub sessionless_timeout: Duration,
+    /// Whether clients may connect while this server leads (`leaderServes`).
+    pub leader_serves: bool,
+    /// The length of a tick in milliseconds.
+    pub tick_ms: u32,
+    /// How long closing a connection or stopping the server may take.
+    pub drain_timeout: Duration,
+    /// The allowed four-letter commands.
+    pub whitelist: admin::four_letter::Whitelist,
+    /// Whether an HTTP interface is enabled. If so, it can query the shards for metrics.
+    pub is_inspected: bool,
+    /// Information for `conf`, `envi` and other commands.
+    pub about: Arc<About>,
+}
+
+impl ShardOptions {
+    /// Whether to collect the metrics that only `mntr` and the HTTP interfaces report.
+    pub fn is_monitored(&self) -> bool {
+        self.is_inspected || self.whitelist.allows(admin::FourLetterCommand::Mntr)
+    }
+}
+
+/// SASL for clients.
+#[derive(Clone, Debug)]
+pub struct SaslOptions {
+    /// The users and their passwords.
+    pub users: pipeline::auth::digest_md5::Users,
+    /// Whether a client may stay connected after its SASL login has failed (`allowSaslFailedClients`). The client
+    /// remains unauthenticated. This option has no effect if SASL is enforced.
+    pub failed_allowed: bool,
+}
+
+/// TLS for clients.
+#[derive(Clone, Debug)]
+pub struct TlsOptions {
+    /// The private key, certificates and settings for TLS handshakes.
+    pub acceptor: tls::Acceptor,
+    /// `client.portUnification`: the plaintext port also accepts TLS.
+    pub port_unification: bool,
+    /// Maximum number of concurrent handshakes. Further connections are closed.
+    pub handshakes_max: u32,
+    /// The time limit for a TLS handshake.
+    pub handshake_timeout: Duration,
+}
+
+/// Information for four-letter commands that is fixed at startup.
+#[derive(Clone, Debug)]
+pub struct About {
+    /// The values that the `conf` and `envi` commands print.
+    pub told: admin::status::About,
+    /// The port that was actually bound.
+    pub client_port: u16,
+    /// Where snapshots are kept.
+    pub data_folder: PathBuf,
+    /// Where the log is kept.
+    pub log_folder: PathBuf,
+    /// When the server was started.
+    pub started: Instant,
+}

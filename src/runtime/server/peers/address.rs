@@ -1,0 +1,127 @@
+//! Connects to peers by address, and chooses the listen addresses of this server's quorum and election ports. Host
+//! names are resolved on every use.
+
+use std::fmt;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+
+use zoo_core::quorum::{HostPort, Member, PeerAddress};
+
+use super::PeerOptions;
+use crate::rt::clock;
+use crate::rt::executor::timeout;
+use crate::rt::listener::Listener;
+use crate::rt::resolver::{self, Resolver};
+use crate::rt::socket::Stream;
+
+/// Tries the addresses of `host` in order, until a connection succeeds. The timeout `limit` includes the time for name
+/// resolution.
+pub(super) async fn connect(resolver: &Resolver, host: &HostPort, limit: Duration) -> io::Result<Stream> {
+    let begun = clock::now();
+    let addresses = match timeout(limit, resolver.resolve(&host.host, host.port)).await {
+        Some(addresses) => addresses?,
+        None => return Err(io::Error::new(io::ErrorKind::TimedOut, "host name lookup timed out")),
+    };
+    let mut last = io::Error::from(io::ErrorKind::TimedOut);
+    let count = addresses.len() as u32;
+    for (index, address) in addresses.into_iter().enumerate() {
+        let left = limit.saturating_sub(clock::now().since(begun)) / (count - index as u32);
+        if left.is_zero() {
+            break;
+        }
+        match Stream::connect(address, left).await {
+            Ok(stream) => return Ok(stream),
+            Err(error) => last = error,
+        }
+    }
+    Err(last)
+}
+
+/// Resolves the configured addresses of a member. Skips an address if its lookup fails or takes longer than `limit`.
+pub(super) async fn all_of(resolver: &Resolver, member: Option<&Member>, limit: Duration) -> Vec<IpAddr> {
+    let mut found = Vec::new();
+    for PeerAddress { quorum, .. } in member.iter().flat_map(|member| &member.addresses) {
+        if let Some(Ok(addresses)) = timeout(limit, resolver.resolve(&quorum.host, quorum.port)).await {
+            found.extend(addresses.into_iter().map(|address| address.ip().to_canonical()));
+        }
+    }
+    found
+}
+
+/// A listen address: a specific host, or a port on all local addresses.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Bind {
+    Host(HostPort),
+    All(u16),
+}
+
+impl fmt::Display for Bind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Host(host) => host.fmt(f),
+            Self::All(port) => write!(f, "*:{port}"),
+        }
+    }
+}
+
+impl Bind {
+    /// The addresses to try, in order.
+    pub(super) async fn resolve(&self, resolver: &Resolver) -> io::Result<Vec<SocketAddr>> {
+        match self {
+            Self::Host(host) => resolver.resolve(&host.host, host.port).await,
+            Self::All(port) => Ok(all(*port)),
+        }
+    }
+
+    /// Resolves the address, and listens on the first result that belongs to this machine and is not in use.
+    pub(super) async fn listen(&self, resolver: &Resolver, backlog: u32) -> io::Result<Listener> {
+        let mut last = io::Error::other("no address");
+        for address in self.resolve(resolver).await? {
+            match Listener::bind(address, backlog) {
+                Ok(listener) => return Ok(listener),
+                Err(error) => last = io::Error::other(error),
+            }
+        }
+        Err(last)
+    }
+
+    /// The blocking variant of `resolve`.
+    pub(super) fn resolve_blocking(&self) -> io::Result<Vec<SocketAddr>> {
+        match self {
+            Self::Host(host) => resolver::lookup_blocking(&host.host, host.port),
+            Self::All(port) => Ok(all(*port)),
+        }
+    }
+}
+
+/// The wildcard addresses. IPv6 comes first because it also accepts IPv4.
+fn all(port: u16) -> Vec<SocketAddr> {
+    [IpAddr::V6(Ipv6Addr::UNSPECIFIED), IpAddr::V4(Ipv4Addr::UNSPECIFIED)]
+        .map(|address| SocketAddr::new(address, port))
+        .to_vec()
+}
+
+/// The addresses on which this server listens for quorum connections. `own` is its entry in the configuration.
+pub(super) fn quorum_binds(options: &PeerOptions, own: Option<&Member>) -> Vec<Bind> {
+    binds(options, own, |address| &address.quorum)
+}
+
+/// The addresses to bind for the election port. `own` is this server's entry in the configuration.
+pub(super) fn election_binds(options: &PeerOptions, own: Option<&Member>) -> Vec<Bind> {
+    binds(options, own, |address| &address.election)
+}
+
+fn binds(options: &PeerOptions, own: Option<&Member>, of: impl Fn(&PeerAddress) -> &HostPort) -> Vec<Bind> {
+    let mut ports = Vec::new();
+    let mut binds = Vec::new();
+    for address in own.into_iter().flat_map(|own| &own.addresses).map(of) {
+        if !options.listen_on_all {
+            binds.push(Bind::Host(address.clone()));
+        } else if !ports.contains(&address.port) {
+            ports.push(address.port);
+            binds.push(Bind::All(address.port));
+        }
+    }
+    binds
+}

@@ -1,0 +1,234 @@
+//! Networking between the servers of an ensemble. It all runs on the same executor as the replica's event loop.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `votes` | the election port: exchanges votes with all servers |
+//! | `links` | the quorum port: learners, while this server leads |
+//! | `leader` | the connection to the leader, while another server leads |
+//! | `outbox` | the send queue of one connection |
+//! | `budget` | shared limits for the send queues of learners |
+//! | `events` | incoming events that wait for the replica |
+//! | `address` | host names and ports |
+//! | `view` | the current members |
+//!
+//! Bytes pass through unchanged; the protocol cores frame and decode them. Reads have no timeouts here. Instead, the
+//! replica detects silent peers, so that the same timeout logic also runs in the simulator.
+
+mod address;
+mod budget;
+mod events;
+mod leader;
+mod links;
+mod outbox;
+#[cfg(test)]
+mod tests;
+mod view;
+mod votes;
+
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::thread;
+use std::time::Duration;
+
+pub(super) use events::Signal;
+pub(super) use outbox::SendQueue;
+pub use view::View;
+
+use zoo_core::ids::{ServerId, Zxid};
+use zoo_core::quorum::Membership;
+use zoo_core::replica::event::{DialId, LinkId};
+use zoo_core::replica::{Event, LearnerRank};
+use zoo_core::storage::apache::SnapWriter;
+
+use super::learner_stream::LearnerStreams;
+use super::options::PeerOptions;
+use crate::rt::executor::spawn_local;
+use crate::rt::listener::{BindError, Listener};
+use crate::rt::resolver::Resolver;
+use events::Events;
+use leader::Leader;
+use links::Links;
+use votes::Votes;
+
+/// Delay between two attempts to open the election port.
+const BIND_PAUSE: Duration = Duration::from_secs(1);
+
+/// Timeout for resolving a member's host names. When two connections claim the same member id, the leader uses the
+/// member's addresses to decide which connection is genuine. The newer connection waits until the lookup ends.
+const LOOK_UP_MAX: Duration = Duration::from_secs(1);
+
+/// All connections to the other servers.
+pub(super) struct Peers {
+    my_id: ServerId,
+    view: Rc<View>,
+    events: Rc<Events>,
+    votes: Rc<Votes>,
+    links: Rc<Links>,
+    leader: Rc<Leader>,
+    resolver: Rc<Resolver>,
+    streams: LearnerStreams,
+}
+
+impl Peers {
+    /// Starts the peer networking on the current executor. `election_port` holds the listeners from
+    /// [`open_election_port`].
+    pub(super) fn start(options: PeerOptions, election_port: Vec<Listener>, log_folder: PathBuf) -> Self {
+        let (options, view) = (Rc::new(options.clone()), Rc::new(View::new(&options)));
+        let (resolver, events) = (Resolver::new(), Rc::new(Events::default()));
+        Self {
+            my_id: options.my_id,
+            votes: Votes::start(options.clone(), view.clone(), resolver.clone(), events.clone(), election_port),
+            links: Links::new(options.clone(), view.clone(), resolver.clone(), events.clone()),
+            leader: Leader::new(options, view.clone(), resolver.clone(), events.clone()),
+            resolver,
+            view,
+            events,
+            streams: LearnerStreams::new(log_folder),
+        }
+    }
+
+    /// Handles [`Action::Configure`](zoo_core::replica::Action::Configure) by applying the new configuration to the peer
+    /// connections. A change of this server's quorum port takes effect only when the replica next starts listening. No
+    /// open listener needs to move: only a leader listens on that port, and it steps down when its address changes.
+    pub(super) fn configure(&self, committed: Arc<Membership>, last_seen: Option<Arc<Membership>>) {
+        self.view.configure(self.my_id, committed, last_seen);
+        self.votes.configured();
+    }
+
+    /// Returns `Ready` when [`Peers::take`] has an event to return.
+    pub(super) fn poll_ready(&self, cx: &Context<'_>) -> Poll<()> {
+        self.events.poll_ready(cx)
+    }
+
+    /// Removes and returns the events that have arrived since the last call.
+    pub(super) fn take(&self) -> VecDeque<Event> {
+        self.events.take()
+    }
+
+    /// Sends a vote to the server `to`, as [`Action::Notify`](zoo_core::replica::Action::Notify) requests.
+    pub(super) fn notify(&self, to: ServerId, bytes: Arc<[u8]>) {
+        self.votes.notify(to, bytes);
+    }
+
+    /// The servers with an open election connection to this one.
+    pub(super) fn contacts(&self) -> Vec<ServerId> {
+        self.votes.contacts()
+    }
+
+    /// Opens or closes the quorum port, as requested by [`Action::Listen`](zoo_core::replica::Action::Listen).
+    pub(super) fn listen(&self, open: bool) {
+        self.links.listen(open);
+    }
+
+    /// Queues `bytes` for sending on a learner's link. Implements [`Action::ToLink`](zoo_core::replica::Action::ToLink).
+    pub(super) fn to_link(&self, link: LinkId, bytes: Vec<u8>) {
+        self.links.send(link, bytes);
+    }
+
+    /// Streams a snapshot to a learner, for [`Action::SnapshotToLink`](zoo_core::replica::Action::SnapshotToLink).
+    pub(super) fn state_to_link(&self, link: LinkId, rank: LearnerRank, state: SnapWriter) {
+        self.links.send_stream(link, self.streams.state(rank, state));
+    }
+
+    /// Streams the log records after `after`, up to and including `through`, to a learner. Implements
+    /// [`Action::LogToLink`](zoo_core::replica::Action::LogToLink).
+    pub(super) fn log_to_link(&self, link: LinkId, rank: LearnerRank, after: Zxid, through: Zxid) {
+        self.links.send_stream(link, self.streams.log(rank, after, through));
+    }
+
+    /// Carries out [`Action::TellWhenSent`](zoo_core::replica::Action::TellWhenSent): the replica is notified when the
+    /// kernel has accepted all data queued for this learner so far.
+    pub(super) fn tell_when_sent(&self, link: LinkId) {
+        self.links.tell_when_sent(link);
+    }
+
+    /// Performs [`Action::CloseLink`](zoo_core::replica::Action::CloseLink): sends the link's queued output, then closes
+    /// the link.
+    pub(super) fn close_link(&self, link: LinkId) {
+        self.links.close(link);
+    }
+
+    /// Resolves the addresses of `server` in the background, as requested by
+    /// [`Action::LookUpMember`](zoo_core::replica::Action::LookUpMember).
+    pub(super) fn look_up(&self, server: ServerId) {
+        let (member, resolver, events) = (self.view.member(server), self.resolver.clone(), self.events.clone());
+        spawn_local(async move {
+            let addresses = address::all_of(&resolver, member.as_ref(), LOOK_UP_MAX).await;
+            events.push(Event::MemberAddresses(server, addresses));
+        });
+    }
+
+    /// Connects to the leader, as requested by [`Action::Dial`](zoo_core::replica::Action::Dial).
+    pub(super) fn dial(&self, dial: DialId, leader: ServerId) {
+        self.leader.dial(dial, leader);
+    }
+
+    /// Sends `bytes` to the leader, to carry out [`Action::ToLeader`](zoo_core::replica::Action::ToLeader).
+    pub(super) fn to_leader(&self, dial: DialId, bytes: Vec<u8>) {
+        self.leader.send(dial, bytes);
+    }
+
+    /// Sets the pause between reads from the leader. The value comes from
+    /// [`Replica::read_pause`](zoo_core::replica::Replica::read_pause).
+    pub(super) fn pause_between_reads(&self, pause: Duration) {
+        self.leader.read_pause.set(pause);
+    }
+
+    /// Performs [`Action::HangUp`](zoo_core::replica::Action::HangUp): closes the connection to the leader.
+    pub(super) fn hang_up(&self, dial: DialId) {
+        self.leader.hang_up(dial);
+    }
+
+    /// The state of a learner's send queue, if its link is open.
+    pub(super) fn send_queue(&self, link: LinkId) -> Option<SendQueue> {
+        self.links.send_queue(link)
+    }
+
+    /// Sends the packets queued in this turn.
+    pub(super) fn flush(&self) {
+        self.links.flush();
+        self.leader.flush();
+    }
+
+    /// Disconnects non-voting learners whose send queues have grown too large. Call it after [`Peers::flush`], so that
+    /// only data that could not be sent counts.
+    pub(super) fn limit_queues(&self, rank: impl Fn(LinkId) -> LearnerRank) {
+        self.links.limit_queues(rank, budget::STRANGERS_BYTES_MAX);
+    }
+}
+
+/// Opens the election port, and blocks the calling thread meanwhile. Retries as often as configured, because in a
+/// container the server's own host name may not resolve yet.
+pub(super) fn open_election_port(options: &PeerOptions) -> Result<Vec<Listener>, BindError> {
+    address::election_binds(options, options.own.as_ref())
+        .iter()
+        .map(|bind| open(bind, options.bind_tries_max))
+        .collect()
+}
+
+fn open(bind: &address::Bind, tries_max: u32) -> Result<Listener, BindError> {
+    let mut tries = 0;
+    loop {
+        let mut last = BindError::Name { name: format!("{bind}"), source: std::io::ErrorKind::NotFound.into() };
+        match bind.resolve_blocking() {
+            Ok(addresses) => {
+                for address in addresses {
+                    match Listener::bind(address, votes::BACKLOG) {
+                        Ok(listener) => return Ok(listener),
+                        Err(error) => last = error,
+                    }
+                }
+            }
+            Err(source) => last = BindError::Name { name: format!("{bind}"), source },
+        }
+        tries += 1;
+        if tries_max > 0 && tries >= tries_max {
+            return Err(last);
+        }
+        tracing::warn!(target: "ensemble", error = %last, "cannot open the election port, retrying");
+        thread::sleep(BIND_PAUSE);
+    }
+}

@@ -1,0 +1,346 @@
+//! Answers four-letter commands. A shard answers at once if it has the data. Otherwise it asks the replica, which
+//! collects the data from every shard.
+//!
+//! If a command's output is long or needs file access, a helper thread builds it. That way the shard's clients are not
+//! delayed. New requests for the same command wait until the helper has finished. The command then runs once more, and
+//! the waiting requests share its output (see [`super::askers`]).
+
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use zoo_core::ids::{ServerId, SessionId};
+use zoo_core::replica::message::{Ask, ConnectionId, Gathered, Part, Question, ShardItem};
+use zoo_core::time::{Instant, WallTime};
+
+use crate::admin::status::{ConnectionSession, ConnectionStatus, MonitorStatus, ServerStatus, Status};
+use crate::admin::{self, FourLetterCommand};
+use crate::rt::executor::{spawn_local, yield_now};
+use crate::rt::{clock, limits};
+use crate::server::options::{About, ShardOptions};
+
+use super::connection::{Connection, Queued, Stage};
+use super::gathering::{Gathering, ShardPart, mode};
+use super::watch_list::WatchList;
+use super::{Shard, SharedCounts, State, ToShardInbox};
+
+/// The number of copies of a watch list that are in memory while it is formatted. All copies together must fit within
+/// the memory limit for unsent responses. So the maximum size of a list is that limit divided by this number.
+const LISTING_COPIES: usize = 4;
+
+/// Whether the command's output must be built on a helper thread.
+fn takes_long(command: FourLetterCommand) -> bool {
+    let needs = admin::needs(command);
+    needs.memory || needs.dir_bytes || needs.monitor || needs.connections || needs.sessions || needs.watches
+}
+
+/// The data that a command needs from the replica and all shards.
+fn question(command: FourLetterCommand) -> Option<Question> {
+    match command {
+        FourLetterCommand::Ruok
+        | FourLetterCommand::Isro
+        | FourLetterCommand::Gtmk
+        | FourLetterCommand::Stmk
+        | FourLetterCommand::Envi
+        | FourLetterCommand::Conf
+        | FourLetterCommand::Dirs
+        | FourLetterCommand::TelnetClose => None,
+        FourLetterCommand::Srvr | FourLetterCommand::Mntr | FourLetterCommand::Hash => Some(Question::Stats),
+        FourLetterCommand::Stat | FourLetterCommand::Cons => Some(Question::Connections),
+        FourLetterCommand::Dump => Some(Question::Sessions),
+        FourLetterCommand::Wchs | FourLetterCommand::Wchc | FourLetterCommand::Wchp => Some(Question::Watches),
+        FourLetterCommand::Srst => Some(Question::ResetStats),
+        FourLetterCommand::Crst => Some(Question::ResetConnections),
+    }
+}
+
+impl Shard {
+    /// Sends a four-letter command's output to every connection that waits for it. Yields after each connection,
+    /// because the output may be long.
+    pub(super) fn tell_askers(self: &Rc<Self>, ticket: u32, text: String) {
+        let askers = self.state.borrow_mut().end_command(self, ticket);
+        let shard = self.clone();
+        spawn_local(async move {
+            for asker in askers {
+                shard.state.borrow_mut().reply_to(asker, &text);
+                shard.clone().end_turn();
+                yield_now().await;
+            }
+        });
+    }
+
+    /// Lists this shard's watches for `wchc`, `wchp` or `wchs`, and sends the list to the replica.
+    pub(super) async fn tell_watches(self: Rc<Self>, ask: Ask) {
+        let mut watched = WatchList::default();
+        while self.state.borrow_mut().list_watches(&mut watched) {
+            yield_now().await;
+        }
+        self.state.borrow_mut().send_part(&self.options, ask, watched);
+        self.end_turn();
+    }
+}
+
+impl State {
+    /// Handles a four-letter command from the connection in `slot`.
+    pub(super) fn handle_four_letter(&mut self, shard: &Shard, slot: u32, command: FourLetterCommand, argument: &[u8]) {
+        self.stats.packets_received += 1;
+        if !shard.options.whitelist.allows(command) {
+            self.reply_and_close(slot, &admin::answer_not_allowed(command));
+            return;
+        }
+        if command == FourLetterCommand::Stmk
+            && let Ok(mask) = argument.try_into()
+        {
+            shard.shared.trace_mask.store(i64::from_be_bytes(mask), Ordering::Relaxed);
+        }
+        if let Some(text) = self.answer_at_once(shard, command) {
+            self.reply_and_close(slot, &text);
+            return;
+        }
+        let connection = self.connections.get_mut(slot).expect("the connection being read exists");
+        if !self.askers.add(command, connection.id) {
+            self.reply_and_close(slot, "");
+            return;
+        }
+        connection.stage = Stage::FourLetter;
+        self.begin_command(shard, command);
+    }
+
+    /// Returns the command's output if this shard can produce it immediately. Returns `None` if the command needs data
+    /// from the replica or from files.
+    fn answer_at_once(&self, shard: &Shard, command: FourLetterCommand) -> Option<String> {
+        let status = || self.status_of_one(shard, command);
+        match command {
+            FourLetterCommand::Envi => None,
+            _ if !self.serves(&shard.options) => Some(admin::answer_not_serving(command, &status())),
+            _ if question(command).is_none() && !takes_long(command) => Some(admin::answer(command, &status())),
+            _ => None,
+        }
+    }
+
+    /// Starts executing `command` for the connections that wait for its output. Does nothing if no connection waits, or
+    /// if the command is already running.
+    fn begin_command(&mut self, shard: &Shard, command: FourLetterCommand) {
+        let Some(ticket) = self.askers.begin(command) else { return };
+        // The server may have stopped serving while these connections waited.
+        if let Some(text) = self.answer_at_once(shard, command) {
+            self.reply_to_all(shard, ticket, &text);
+            return;
+        }
+        self.gather(shard, command, ticket);
+    }
+
+    /// Completes one run of a four-letter command and returns the connections that wait for its output. If the command
+    /// was requested again during that run, starts the next run.
+    fn end_command(&mut self, shard: &Shard, ticket: u32) -> Vec<ConnectionId> {
+        let Some((command, askers)) = self.askers.end(ticket) else { return Vec::new() };
+        self.begin_command(shard, command);
+        askers
+    }
+
+    /// Completes one run of a four-letter command, identified by `ticket`. Sends the command's short output, `text`, to
+    /// every connection that waits for this run.
+    fn reply_to_all(&mut self, shard: &Shard, ticket: u32, text: &str) {
+        self.end_command(shard, ticket).into_iter().for_each(|asker| self.reply_to(asker, text));
+    }
+
+    /// Copies the next portion of the shard's watches into `watched`, and returns whether more remain.
+    fn list_watches(&mut self, watched: &mut WatchList) -> bool {
+        watched.add_slice(&self.watches, |watcher| Some(self.connections.get_mut(watcher.0)?.session))
+    }
+
+    /// Sends this shard's part of a query's answer to the replica.
+    pub(super) fn send_part(&mut self, options: &ShardOptions, ask: Ask, watched: WatchList) {
+        let part = self.part(options, ask.question, watched);
+        self.outgoing.items.push(ShardItem::Told(ask, part));
+    }
+
+    fn part(&mut self, options: &ShardOptions, question: Question, watched: WatchList) -> Part {
+        if question == Question::ResetConnections {
+            self.connections.iter_mut().for_each(|(_, connection)| connection.stats = Default::default());
+        }
+        let (now, wall) = (clock::now(), clock::wall());
+        let wall_of = |instant: Instant| WallTime(wall.0 + instant.since(now).as_millis() as i64);
+        let with_connections = matches!(question, Question::Connections | Question::Sessions);
+        let connections = if with_connections {
+            self.connections
+                .iter()
+                .map(|(_, connection)| connection_status(connection, options.sessionless_timeout, wall_of))
+                .collect()
+        } else {
+            Vec::new()
+        };
+        Part(Arc::new(ShardPart {
+            stats: if question == Question::ResetStats { std::mem::take(&mut self.stats) } else { self.stats.clone() },
+            outstanding: self.connections.iter().map(|(_, connection)| connection.queue().len() as u64).sum(),
+            watches: self.watches.len() as u64,
+            connections,
+            watched,
+        }))
+    }
+
+    /// Builds the output of a four-letter command or an HTTP query, once all its data has been gathered.
+    pub(super) fn answer_command(&mut self, shard: &Shard, ticket: u32, gathered: Option<Arc<Gathered>>) {
+        if let Some((command, reply)) = self.askers.end_inspection(ticket) {
+            // Ignore a failed send: it only means that the query has timed out.
+            let _ = reply.send(self.gathering(shard, command, gathered));
+            return;
+        }
+        let Some(command) = self.askers.command(ticket) else { return };
+        let gathering = self.gathering(shard, command, gathered);
+        if !takes_long(command) {
+            self.reply_to_all(shard, ticket, &gathering.into_text());
+            return;
+        }
+        let inbox = self.inbox.clone();
+        let started = limits::spawn_thread("zoo-words", None, move || {
+            // The send fails only if the shard has stopped.
+            let _ = inbox.send_blocking(ToShardInbox::Text(ticket, gathering.into_text()));
+        });
+        if let Err(error) = started {
+            tracing::warn!(
+                target: "client",
+                %error, command = command.name(),
+                "could not start a thread for a four-letter command, closing connection"
+            );
+            self.reply_to_all(shard, ticket, "");
+        }
+    }
+
+    /// Starts collecting the data for `command` on behalf of the HTTP interfaces. The result is sent to `reply`.
+    pub(super) fn inspect(&mut self, shard: &Shard, command: FourLetterCommand, reply: oneshot::Sender<Gathering>) {
+        let ticket = self.askers.begin_inspection(command, reply);
+        self.gather(shard, command, ticket);
+    }
+
+    /// Asks the replica and the other shards for their reports, if the command needs them.
+    fn gather(&mut self, shard: &Shard, command: FourLetterCommand, ticket: u32) {
+        match question(command) {
+            Some(question) => self.outgoing.items.push(ShardItem::Ask(Ask { shard: shard.number, ticket, question })),
+            None => self.answer_command(shard, ticket, None),
+        }
+    }
+
+    fn gathering(&self, shard: &Shard, command: FourLetterCommand, gathered: Option<Arc<Gathered>>) -> Gathering {
+        Gathering {
+            command,
+            status: self.status_of_one(shard, command),
+            version: self.version.clone(),
+            standing: self.standing,
+            is_serving: self.serves(&shard.options),
+            since: self.since,
+            listing_bytes_max: shard.options.held_bytes_max.saturating_mul(shard.shared.by_shard.len())
+                / LISTING_COPIES,
+            gathered,
+            about: shard.options.about.clone(),
+            connections_rejected: shard.shared.rejected.load(Ordering::Relaxed),
+            handshakes: shard.shared.handshakes.load(Ordering::Relaxed),
+            http_figures: shard.shared.http_figures.get().cloned(),
+        }
+    }
+
+    /// Builds a status from only the information that is available on this shard.
+    fn status_of_one(&self, shard: &Shard, command: FourLetterCommand) -> Status {
+        let (about, shared) = (&shard.options.about, &shard.shared);
+        let mut status = Status {
+            server: ServerStatus {
+                mode: mode(self.standing),
+                client_port: match shared.client_port.load(Ordering::Relaxed) {
+                    0 => about.client_port,
+                    moved => moved,
+                },
+                connections: shared.connections(),
+                zxid: self.version.zxid(),
+                node_count: self.version.node_count() as u64,
+                ..ServerStatus::default()
+            },
+            about: told(about, shared),
+            trace_mask: shared.trace_mask.load(Ordering::Relaxed),
+            ..Status::default()
+        };
+        if admin::needs(command).monitor {
+            status.monitor = MonitorStatus {
+                ephemerals: self.version.ephemeral_count() as u64,
+                approximate_data_bytes: self.version.approximate_data_size(),
+                uptime_ms: clock::now().since(about.started).as_millis() as u64,
+                open_files_max: limits::open_files().ok().map(|limit| limit.soft),
+                ..MonitorStatus::default()
+            };
+        }
+        status
+    }
+
+    /// Sends `text`, then closes the connection.
+    fn reply_and_close(&mut self, slot: u32, text: &str) {
+        if let Some(connection) = self.connections.get_mut(slot) {
+            connection.out.extend_from_slice(text.as_bytes());
+            connection.stage = Stage::Ending;
+            connection.wake_reader();
+            Self::mark_dirty(connection, &mut self.dirty);
+        }
+    }
+
+    /// Sends `text`, then closes the connection. Does nothing if the connection no longer exists.
+    fn reply_to(&mut self, id: ConnectionId, text: &str) {
+        if self.connection(id).is_some() {
+            self.reply_and_close(id.slot, text);
+        }
+    }
+}
+
+/// Returns the server information that commands print. Most of it is collected at startup. The membership, role, quorum
+/// port and election port reflect the latest reconfiguration.
+fn told(about: &About, shared: &SharedCounts) -> admin::status::About {
+    let mut told = about.told.clone();
+    let configuration = shared.configuration.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    if let (Some(member), Some(configuration)) = (&mut told.conf.member, configuration) {
+        member.membership = configuration.to_text();
+        if let Some(own) = configuration.members.get(&ServerId(told.conf.server_id)) {
+            member.is_observer = !own.is_participant();
+            if let Some(address) = own.addresses.first() {
+                (member.quorum_port, member.election_port) = (address.quorum.port, address.election.port);
+            }
+        }
+    }
+    told
+}
+
+pub(super) fn connection_status(
+    connection: &Connection,
+    sessionless_timeout: Duration,
+    wall_of: impl Fn(Instant) -> WallTime,
+) -> ConnectionStatus {
+    let stats = &connection.stats;
+    let session = (connection.session != SessionId::NONE).then(|| ConnectionSession {
+        id: connection.session,
+        last_op: stats.last_op,
+        timeout_ms: connection.timeout_ms.unsigned_abs(),
+        last_cxid: (stats.last_xid >= 0 && stats.answered > 0).then_some(stats.last_xid),
+        last_zxid: stats.last_zxid,
+        last_response_ms: stats.last_answer.unwrap_or_default().as_millis(),
+        last_latency_us: stats.latency_last_us,
+        latency: stats.latency,
+    });
+    let timeout = match connection.session {
+        SessionId::NONE => sessionless_timeout,
+        _ => Duration::from_millis(u64::from(connection.timeout_ms.unsigned_abs())),
+    };
+    ConnectionStatus {
+        peer: connection.peer,
+        accepted: connection.since,
+        is_secure: connection.tls.is_some(),
+        reading: !connection.is_paused(),
+        writing: connection.is_writing,
+        queued: connection
+            .queue()
+            .iter()
+            .filter(|queued| matches!(queued, Queued::Write { .. } | Queued::Read { .. }))
+            .count() as u64,
+        received: stats.received,
+        sent: stats.sent,
+        expires: Some(wall_of(connection.heard + timeout)),
+        session,
+    }
+}

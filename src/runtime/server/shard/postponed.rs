@@ -1,0 +1,364 @@
+//! Fires a batch's watches in slices if there are too many of them. Other clients are served between the slices.
+//!
+//! One `multi` can trigger millions of watches. After [publishing](super::publish) has visited `watch_visits_max`
+//! watches, the shard *postpones* the remaining changes of the batch. The changes of later batches are postponed too,
+//! so that all watches fire in order. A separate task fires the watches of the postponed changes, slice by slice.
+//!
+//! Meanwhile the shard serves the newest version of the tree to every connection that the postponed changes do not
+//! affect. A connection is affected in these cases:
+//!
+//! - It watches a changed path. It must get the event before any response that shows the change.
+//! - Its next request sets a watch on a changed path. The earlier change must not trigger that watch.
+//! - It waits for the response to a large `multi`. The shard delays that response on purpose, to slow down the client
+//!   that causes the work.
+//! - Its next request is `setWatches`. Or the connection has more watches than the shard has time to check
+//!   ([`LOOKUPS_MAX`]), so the shard assumes that it is affected.
+//!
+//! An affected connection is *held*: the shard starts no new request from it until all postponed changes have fired.
+//! The connection still gets responses to the writes and reads that it had already queued. The shard sends them while
+//! it works through the slices, in the same order as if nothing had been postponed.
+//!
+//! Postponing helps with a short burst of work, but not with a lasting overload. Under overload, postponed batches
+//! would use ever more memory, and held connections would wait ever longer. Two rules prevent this:
+//!
+//! - Once later batches have added a certain amount, the shard fires one postponed change for each new one. The backlog
+//!   then stops growing ([`Shard::slow_down`]).
+//! - After the last slice, the task yields once more, so that the released connections can run. Until the task resumes,
+//!   the shard postpones no new changes.
+
+use std::collections::{HashSet, VecDeque};
+use std::mem;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use zoo_core::pipeline::read::{self, NewWatches};
+use zoo_core::replica::batch::{Published, Reply, ReplyKind, Segment};
+use zoo_core::replica::message::ConnectionId;
+use zoo_core::time::Instant;
+use zoo_core::tree::Change;
+use zoo_core::watch::{Events, WatchTable};
+use zoo_core::wire::header::RequestHeader;
+use zoo_core::wire::jute::Reader;
+use zoo_core::wire::op::OpCode;
+
+use super::changed_paths::ChangedPaths;
+use super::connection::{Connection, Queued, Stage};
+use super::fan_out::{Allowance, FanOut};
+use super::multis::SMALL_BYTES;
+use super::publish::Progress;
+use super::{Shard, State};
+use crate::rt::clock;
+use crate::rt::executor::{spawn_local, yield_now};
+
+/// This many bytes of znode data count as one extra change in the backlog of postponed changes. The data counts because
+/// it stays in memory until the change has fired its watches.
+const CHANGE_BYTES: usize = 1024;
+
+/// The maximum number of changes in one slice. Even a change without watchers takes some time.
+const SLICE_CHANGES: usize = 16 << 10;
+
+/// The number of watches that the shard may check after each slice or new batch (about 2 ms of work). These checks find
+/// the connections that watch a changed path. Once this budget is used up, the shard checks only [`FREE_LOOKUPS`]
+/// watches of each remaining connection. It assumes that a connection with more watches is affected.
+const LOOKUPS_MAX: usize = 16 << 10;
+
+/// The shard checks this many watches of each connection without counting them towards [`LOOKUPS_MAX`]. A connection
+/// with few watches is therefore checked even after that budget is used up.
+const FREE_LOOKUPS: u32 = 64;
+
+/// The watches that a shard has yet to fire, and the responses that wait for them. This value exists only while some of
+/// that work remains.
+pub(super) struct Postponed {
+    segments: VecDeque<Unfinished>,
+    /// The paths of all postponed changes. A path stays in this set even after the shard has fired its watches.
+    changed: ChangedPaths,
+    /// Connections that watch none of the `changed` paths.
+    unaffected: HashSet<ConnectionId>,
+    held: Vec<ConnectionId>,
+    /// See [`LOOKUPS_MAX`].
+    lookups_left: usize,
+    /// The number of changes in the batches that arrived after the shard began to postpone watches. A change with a
+    /// large amount of data counts as several changes ([`CHANGE_BYTES`]).
+    added_changes: usize,
+}
+
+/// A part of a batch (a segment) that the shard has not finished, because some of its watches have yet to fire.
+struct Unfinished {
+    published: Arc<Published>,
+    /// The segment's index in `published`.
+    index: usize,
+    /// The responses in this segment that cannot be sent yet, because the postponed changes affect their connections.
+    replies: Vec<Reply>,
+    progress: Progress,
+}
+
+impl Postponed {
+    fn new(hash_seed: u64) -> Box<Self> {
+        let (segments, unaffected, held) = Default::default();
+        let changed = ChangedPaths::new(hash_seed);
+        Box::new(Self { segments, changed, unaffected, held, lookups_left: 0, added_changes: 0 })
+    }
+
+    /// Whether the connection may execute the request in `frame` now. If not, the connection is held: it must wait
+    /// until all postponed changes have fired.
+    #[cold]
+    pub(super) fn admits(&mut self, connection: &mut Connection, watches: &WatchTable, frame: &[u8]) -> bool {
+        // The first frame of a connection is the connect request. It has no request header to check, and is always
+        // allowed.
+        if connection.stage == Stage::New {
+            return true;
+        }
+        let mut reader = Reader::new(frame);
+        let is_affected =
+            RequestHeader::decode(&mut reader).is_ok_and(|header| self.affects_request(header.op, reader.rest()));
+        self.serve_or_hold(connection, watches, is_affected)
+    }
+
+    /// Whether the shard may answer the connection's oldest pending request now. If not, that request waits and the
+    /// connection is *held*. The shard starts no new request from a held connection until it has fired the watches of
+    /// all postponed changes.
+    fn admits_response(&mut self, connection: &mut Connection, watches: &WatchTable) -> bool {
+        let is_affected = match connection.queue().front() {
+            Some(Queued::Read { op, body, .. }) => self.affects_request(*op, body),
+            Some(Queued::Write { op: OpCode::MULTI, len, .. }) => *len >= SMALL_BYTES,
+            _ => false,
+        };
+        self.serve_or_hold(connection, watches, is_affected)
+    }
+
+    /// Returns whether the connection may be served now. A connection must wait if it watches a path that a postponed
+    /// change affects. It must also wait if `is_affected` is true, which means that a postponed change affects its
+    /// current request. In both cases, this function holds the connection until the watches of all postponed changes
+    /// have fired.
+    fn serve_or_hold(&mut self, connection: &mut Connection, watches: &WatchTable, is_affected: bool) -> bool {
+        if !connection.is_postponed && (is_affected || self.affects_watches(connection.id, watches)) {
+            connection.is_postponed = true;
+            self.held.push(connection.id);
+        }
+        !connection.is_postponed
+    }
+
+    fn affects_request(&self, op: OpCode, body: &[u8]) -> bool {
+        match read::new_watches(op, body) {
+            NewWatches::None => false,
+            NewWatches::One { path, is_recursive } => self.changed.may_trigger(&path, is_recursive),
+            NewWatches::Many => true,
+        }
+    }
+
+    fn affects_watches(&mut self, id: ConnectionId, watches: &WatchTable) -> bool {
+        if self.unaffected.contains(&id) {
+            return false;
+        }
+        for index in 0.. {
+            let Some((path, counts)) = watches.census_of(State::watcher(id.slot), index) else { break };
+            if index >= FREE_LOOKUPS {
+                let Some(left) = self.lookups_left.checked_sub(1) else { return true };
+                self.lookups_left = left;
+            }
+            if counts.total() > 0 && self.changed.may_trigger(path, counts.recursive > 0) {
+                return true;
+            }
+        }
+        self.unaffected.insert(id);
+        false
+    }
+}
+
+impl Shard {
+    /// Returns how much work the shard may spend now on firing the watches of the new batch `published`. The shard
+    /// postpones the changes that exceed this allowance.
+    ///
+    /// This function has a side effect. If the backlog of postponed changes has grown too much, it fires some of their
+    /// watches first (see [`Self::slow_down`]).
+    pub(super) fn allowance_for(self: &Rc<Self>, published: &Published) -> Allowance {
+        if self.state.borrow().postponed.is_some() {
+            self.slow_down(published);
+        }
+        let state = self.state.borrow();
+        // Do not limit the work on this batch while the `fire_postponed` task is running. There are two cases.
+        //
+        // Usually, earlier changes are still postponed. The whole batch is then postponed too, so a limit would have no
+        // effect.
+        //
+        // Otherwise, the task has just fired the last postponed change and released the connections that waited for it.
+        // Those connections must now get a chance to run. A limit could postpone part of this batch, and so make them
+        // wait again.
+        if state.has_slice_task {
+            return Allowance::UNLIMITED;
+        }
+        Allowance {
+            visits: self.options.watch_visits_max.saturating_sub(state.turn.watch_steps),
+            ..Allowance::UNLIMITED
+        }
+    }
+
+    /// Keeps the backlog of postponed changes from growing without limit. New batches may add changes to the backlog
+    /// until the total number of added changes reaches a threshold. The threshold is half of `watch_visits_max`, which
+    /// gives 65,536 changes by default.
+    ///
+    /// Above the threshold, the shard must work off the backlog as fast as it grows. For example, if `published` adds
+    /// 100 changes, this function fires the watches of 100 postponed changes.
+    #[cold]
+    fn slow_down(self: &Rc<Self>, published: &Published) {
+        let weight = |change: &Change| 1 + change.data_len as usize / CHANGE_BYTES;
+        let of_segment = |segment: &Segment| segment.changes.iter().map(weight).sum::<usize>().max(1);
+        let changes = published.segments.iter().map(of_segment).sum();
+        let added = self.state.borrow_mut().postponed.as_mut().map_or(0, |postponed| {
+            postponed.added_changes += changes;
+            postponed.added_changes
+        });
+        if added > self.options.watch_visits_max / 2 {
+            self.fire_slice(Allowance { changes, ..Allowance::UNLIMITED });
+        }
+    }
+
+    /// Postpones the watches that this batch has not fired yet. `first` is the index of the first unfinished segment,
+    /// and `progress` says how much of that segment is done. Connections that the postponed changes do not affect still
+    /// get their responses at once.
+    #[cold]
+    pub(super) fn postpone(
+        self: &Rc<Self>,
+        published: &Arc<Published>,
+        first: usize,
+        mut progress: Progress,
+        now: Instant,
+    ) {
+        let mut postponed =
+            self.state.borrow_mut().postponed.take().unwrap_or_else(|| Postponed::new(self.options.hash_seed));
+        if !mem::replace(&mut self.state.borrow_mut().has_slice_task, true) {
+            spawn_local(self.clone().fire_postponed());
+        }
+        // Record the changed paths of all remaining segments before answering any connection. Each connection's watches
+        // then need to be checked only once per batch, not once per segment.
+        let changes = published.segments[first..].iter().flat_map(|segment| &segment.changes);
+        changes.skip(progress.fired).for_each(|change| postponed.changed.add(&change.path));
+        postponed.unaffected.clear();
+        postponed.lookups_left = LOOKUPS_MAX;
+        for index in first..published.segments.len() {
+            let unfinished = self.answer_unaffected(&mut postponed, published, index, mem::take(&mut progress), now);
+            postponed.segments.push_back(unfinished);
+        }
+        self.state.borrow_mut().postponed = Some(postponed);
+    }
+
+    /// Switches the shard to the tree version of the segment at `index`, and delivers that segment's responses. Skips
+    /// the connections that the postponed changes affect. Returns the work that remains for the segment.
+    fn answer_unaffected(
+        self: &Rc<Self>,
+        postponed: &mut Postponed,
+        published: &Arc<Published>,
+        index: usize,
+        Progress { fired, delivered, mut unblocked }: Progress,
+        now: Instant,
+    ) -> Unfinished {
+        let segment = &published.segments[index];
+        self.state.borrow_mut().version = segment.version.clone();
+        let mut is_held = |id: ConnectionId| {
+            let State { connections, watches, .. } = &mut *self.state.borrow_mut();
+            let connection = connections.get_mut(id.slot).filter(|connection| connection.id == id);
+            connection.is_some_and(|connection| !postponed.admits_response(connection, watches))
+        };
+        let mut replies = Vec::new();
+        for reply in &segment.replies[usize::from(self.number)][delivered..] {
+            let is_urgent = self.state.borrow_mut().closes_at_once(reply);
+            if !is_urgent && is_held(reply.connection) {
+                replies.push(reply.clone());
+            } else {
+                self.state.borrow_mut().deliver(reply, &segment.frames, now, &mut unblocked);
+                self.send_portion();
+            }
+        }
+        unblocked.retain(|id| {
+            while self.state.borrow_mut().connection(*id).is_some_and(|connection| connection.is_ready_next()) {
+                if is_held(*id) {
+                    return true;
+                }
+                if !self.state.borrow_mut().run_unblocked(&self.options, *id, now) {
+                    return false;
+                }
+                self.send_portion();
+            }
+            self.state.borrow_mut().connection(*id).into_iter().for_each(Connection::resume);
+            false
+        });
+        let progress = Progress { fired, delivered: 0, unblocked };
+        Unfinished { published: published.clone(), index, replies, progress }
+    }
+
+    /// The task that runs the slices until no postponed work is left.
+    async fn fire_postponed(self: Rc<Self>) {
+        // Keep the slices short, so that they do not delay the writes of unaffected clients. The shard handles each
+        // write in several steps, and a slice can run between any two of these steps.
+        let visits = self.options.watch_visits_max.div_ceil(2);
+        while self.state.borrow().postponed.is_some() {
+            yield_now().await;
+            self.fire_slice(Allowance { visits, changes: SLICE_CHANGES });
+        }
+        // The connections that waited for the postponed work can now continue. Yield so that their reader tasks run.
+        yield_now().await;
+        self.state.borrow_mut().has_slice_task = false;
+    }
+
+    /// Continues to fire the watches of the postponed segments, up to the work limit `allowance`. Then flushes the
+    /// output.
+    pub(super) fn fire_slice(self: &Rc<Self>, mut allowance: Allowance) {
+        let Some(mut postponed) = self.state.borrow_mut().postponed.take() else { return };
+        let (now, newest) = (clock::now(), self.state.borrow().version.clone());
+        self.hold_answers(now);
+        while let Some(Unfinished { published, index, replies, progress }) = postponed.segments.front_mut() {
+            let (segment, mut fan_out) = (&published.segments[*index], FanOut::new(allowance));
+            if segment.changes.len() > Events::BITS as usize {
+                fan_out.use_bursts();
+            }
+            if !self.take_segment(segment, replies, progress, &mut fan_out, now) {
+                break;
+            }
+            allowance = fan_out.allowance;
+            postponed.segments.pop_front();
+        }
+        {
+            let state = &mut *self.state.borrow_mut();
+            // To answer queued reads, `take_segment` switched the shard to older versions of the tree. Switch back to
+            // the newest version.
+            state.version = newest;
+            if postponed.segments.is_empty() {
+                state.release(&postponed.held);
+            } else {
+                postponed.lookups_left = LOOKUPS_MAX;
+                state.postponed = Some(postponed);
+            }
+            state.make_room(&self.options);
+        }
+        self.clone().end_turn();
+    }
+}
+
+impl State {
+    /// Whether `reply` must close its connection now, without waiting for the postponed changes to fire their watches.
+    /// The client then misses those watch events, as it would after any connection loss.
+    ///
+    /// While the lease is expired, the shard holds back responses. A `Close` or `Last` reply must then close the
+    /// connection now, which discards those responses. Otherwise the shard could send them after the lease is renewed,
+    /// when they are stale.
+    ///
+    /// While the lease is valid, this returns true in one case only: a `Close` reply for a connection without
+    /// unanswered requests.
+    fn closes_at_once(&mut self, reply: &Reply) -> bool {
+        match reply.kind {
+            ReplyKind::Close | ReplyKind::Last(_) if self.is_silent => true,
+            ReplyKind::Close => self.connection(reply.connection).is_some_and(|own| own.queue().is_empty()),
+            _ => false,
+        }
+    }
+
+    /// Releases the `held` connections, so that they can execute requests again.
+    fn release(&mut self, held: &[ConnectionId]) {
+        for id in held {
+            if let Some(connection) = self.connection(*id) {
+                connection.is_postponed = false;
+                connection.resume();
+            }
+        }
+    }
+}

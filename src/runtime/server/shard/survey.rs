@@ -1,0 +1,126 @@
+//! Lists a shard's connections and watches for the web console.
+//!
+//! Such a listing is called a *survey*. Unlike the commands `cons` and `wchp`, a survey runs in short slices and limits
+//! how much data it copies. Clients are served between the slices, so the result does not describe one exact moment.
+
+use std::rc::Rc;
+
+use tokio::sync::oneshot;
+use zoo_core::ids::SessionId;
+use zoo_core::time::WallTime;
+use zoo_core::watch::{WatchCounts, Watcher};
+
+use super::four_letter::connection_status;
+use super::{Shard, State};
+use crate::admin::status::ConnectionStatus;
+use crate::rt::executor::{spawn_local, yield_now};
+
+/// How much work a survey does in one slice, before it yields to other tasks. One unit of work is roughly the cost of
+/// copying a short path. A slice takes about 0.1 ms.
+const SLICE_WORK: usize = 1024;
+
+/// Maximum total size, in bytes, of the watched paths that one survey copies from all shards.
+const PATH_BYTES_MAX: usize = 16 << 20;
+
+/// The memory that a copied path uses in addition to its text.
+const PATH_OVERHEAD_BYTES: usize = 64;
+
+/// A query that asks each shard to list its connections or watches.
+#[derive(Clone, Debug)]
+pub enum Survey {
+    /// All connections.
+    Connections,
+    /// All watched paths that contain the given text as a substring.
+    Watches(String),
+    /// The paths that one session watches.
+    WatchesOf(SessionId),
+}
+
+/// The result of a [`Survey`] on one shard.
+#[derive(Debug, Default)]
+pub struct Findings {
+    /// Each connection, with the number of paths that it watches.
+    pub connections: Vec<(ConnectionStatus, u32)>,
+    /// Watched paths, in no particular order. A path may occur more than once.
+    pub paths: Vec<(Box<str>, WatchCounts)>,
+    /// Whether paths were left out because there are too many.
+    pub is_partial: bool,
+}
+
+impl Shard {
+    /// Starts a task that lists the connections or watches that `survey` asks for, and sends the result to `reply`.
+    pub(super) fn survey(self: Rc<Self>, survey: Survey, reply: oneshot::Sender<Findings>) {
+        spawn_local(async move {
+            let findings = match survey {
+                Survey::Connections => self.list_connections().await,
+                Survey::Watches(text) => self.list_paths(None, &text).await,
+                Survey::WatchesOf(session) => match self.watcher_of(session).await {
+                    Some(watcher) => self.list_paths(Some(watcher), "").await,
+                    None => Findings::default(),
+                },
+            };
+            // The send fails if the query has timed out.
+            let _ = reply.send(findings);
+        });
+    }
+
+    /// Calls `step` with 0, 1, 2 and so on, until it returns `None`. Each call returns the amount of work that it did.
+    /// Whenever the work adds up to `SLICE_WORK`, this function yields to other tasks.
+    async fn in_slices(&self, mut step: impl FnMut(&mut State, u32) -> Option<usize>) {
+        let mut work = 0;
+        for index in 0..u32::MAX {
+            let Some(done) = step(&mut self.state.borrow_mut(), index) else { return };
+            work += done;
+            if work >= SLICE_WORK {
+                work = 0;
+                yield_now().await;
+            }
+        }
+    }
+
+    async fn list_connections(&self) -> Findings {
+        let mut findings = Findings::default();
+        self.in_slices(|state, slot| {
+            if let Some(connection) = state.connections.get_mut(slot) {
+                let status = connection_status(connection, self.options.sessionless_timeout, |_| WallTime(0));
+                let watched = state.watches.path_count_of(State::watcher(slot));
+                findings.connections.push((ConnectionStatus { expires: None, ..status }, watched));
+            }
+            state.connections.has_slot(slot).then_some(2)
+        })
+        .await;
+        findings
+    }
+
+    async fn watcher_of(&self, session: SessionId) -> Option<Watcher> {
+        let mut found = None;
+        self.in_slices(|state, slot| {
+            if state.connections.get_mut(slot).is_some_and(|connection| connection.session == session) {
+                found = Some(State::watcher(slot));
+            }
+            (found.is_none() && state.connections.has_slot(slot)).then_some(1)
+        })
+        .await;
+        found
+    }
+
+    async fn list_paths(&self, watcher: Option<Watcher>, text: &str) -> Findings {
+        let mut findings = Findings::default();
+        let mut room = PATH_BYTES_MAX / self.shared.by_shard.len();
+        self.in_slices(|state, index| {
+            let (path, counts) = match watcher {
+                Some(watcher) => state.watches.census_of(watcher, index)?,
+                None => state.watches.census(index)?,
+            };
+            if counts.total() > 0 && path.contains(text) {
+                let left = room.checked_sub(path.len() + PATH_OVERHEAD_BYTES);
+                findings.is_partial = left.is_none();
+                room = left?;
+                findings.paths.push((path.into(), counts));
+            }
+            Some(1 + (path.len() + counts.total() as usize) / 64)
+        })
+        .await;
+        findings
+    }
+}

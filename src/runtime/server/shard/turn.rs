@@ -1,0 +1,98 @@
+//! Tracks the responses of one turn, so that their latency can be recorded when the turn ends. A turn is the work that
+//! a shard does between two flushes of its output. A response's latency is only known once the flush has written the
+//! response to its socket.
+//!
+//! Requests that arrived together share one tracking entry, so tracking a pipelined read costs only a comparison and an
+//! addition. See [`zoo_core::latency`] for what is measured.
+
+use zoo_core::latency::Stage;
+use zoo_core::time::Instant;
+use zoo_core::wire::op::OpCode;
+
+use super::State;
+
+/// Between turns, `Turn::answered` keeps capacity for at most this many entries.
+const KEEP: usize = 4096;
+
+#[derive(Debug, Default)]
+pub(super) struct Turn {
+    answered: Vec<Answered>,
+    /// Bytes of responses and events produced in this turn.
+    pub(super) bytes: usize,
+    /// The number of watches that this turn has visited while looking for watchers to notify.
+    pub(super) watch_steps: usize,
+    /// The response bytes of this turn that count toward the limit of the current round. The shard produces large
+    /// responses in rounds of limited size, and serves other clients between the rounds. See
+    /// [`round_cost`](super::rounds::round_cost).
+    pub(super) round_bytes: usize,
+}
+
+/// Consecutive responses that have the same connection, operation and timestamps.
+#[derive(Debug)]
+struct Answered {
+    slot: u32,
+    op: OpCode,
+    count: u32,
+    received: Instant,
+    ready: Instant,
+}
+
+impl Turn {
+    /// Records a response for the latency statistics. `received` is when the request arrived, and `ready` is when the
+    /// response was finished.
+    pub(super) fn answered(&mut self, slot: u32, op: OpCode, received: Instant, ready: Instant) {
+        match self.answered.last_mut() {
+            Some(last) if (last.slot, last.op, last.received, last.ready) == (slot, op, received, ready) => {
+                last.count += 1;
+            }
+            _ => self.answered.push(Answered { slot, op, count: 1, received, ready }),
+        }
+    }
+
+    /// Records that all responses produced so far in this turn became ready to send at `now`.
+    pub(super) fn ready(&mut self, now: Instant) {
+        self.answered.iter_mut().for_each(|answered| answered.ready = now);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.answered.is_empty()
+    }
+}
+
+impl State {
+    /// Records the turn's latencies after the flush. Each latency ends when the response was written to the socket.
+    pub(super) fn measure_turn(&mut self) {
+        let Self { turn, rounds, connections, stats, .. } = self;
+        for Answered { slot, op, count, received, ready } in turn.answered.drain(..) {
+            let Some(connection) = connections.get_mut(slot) else { continue };
+            let (took, count) = (connection.given.since(received), u64::from(count));
+            stats.operations.record_n(op, took, count);
+            stats.stages.record_n(Stage::Answer, connection.given.since(ready), count);
+            connection.stats.latency_last_us = took.as_micros() as u64;
+            connection.stats.latency.record_n(connection.stats.latency_last_us, count);
+        }
+        turn.answered.shrink_to(KEEP);
+        (turn.bytes, turn.watch_steps) = (0, 0);
+        rounds.count(std::mem::take(&mut turn.round_bytes));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn responses_with_the_same_connection_opcode_and_timestamps_share_one_entry() {
+        let mut turn = Turn::default();
+        let at = Instant;
+        for _ in 0..32 {
+            turn.answered(1, OpCode::GET_DATA, at(5), at(5));
+        }
+        turn.answered(1, OpCode::EXISTS, at(5), at(5));
+        turn.answered(2, OpCode::EXISTS, at(5), at(5));
+        turn.answered(2, OpCode::EXISTS, at(4), at(5));
+        turn.ready(at(9));
+        let told: Vec<_> = turn.answered.iter().map(|one| (one.slot, one.count, one.received.0, one.ready.0)).collect();
+        assert_eq!(told, [(1, 32, 5, 9), (1, 1, 5, 9), (2, 1, 5, 9), (2, 1, 4, 9)]);
+    }
+}

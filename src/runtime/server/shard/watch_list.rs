@@ -1,0 +1,82 @@
+//! A copy of a shard's data watches, for `wchc`, `wchp` and `wchs`. A shard can have millions of watches, so it copies
+//! them in slices and serves its clients between the slices.
+
+use zoo_core::ids::SessionId;
+use zoo_core::watch::{WatchTable, Watcher};
+
+/// The amount of work in one slice, in the units of [`WatchTable::list_some`]. A slice takes well under a millisecond.
+const SLICE_WORK: usize = 4096;
+
+/// The approximate memory use of one formatted watch in bytes, not counting its path.
+const ENTRY_BYTES: usize = 64;
+
+/// A list of watched paths and their sessions, packed into only three allocations. The shard's thread builds the list,
+/// but another thread frees it. With many small allocations, that other thread would keep the shard's allocator locked.
+#[derive(Debug, Default)]
+pub(super) struct WatchList {
+    text: String,
+    sessions: Vec<SessionId>,
+    /// For each path: its end offset in `text`, and the end offset of its watchers in `sessions`.
+    ends: Vec<(usize, usize)>,
+    /// The position in the watch table at which `add_slice` continues copying.
+    position: usize,
+}
+
+impl WatchList {
+    /// Copies the next slice of the watch table, and returns whether more slices remain.
+    pub(super) fn add_slice(
+        &mut self,
+        table: &WatchTable,
+        mut session_of: impl FnMut(Watcher) -> Option<SessionId>,
+    ) -> bool {
+        let next = table.list_some(self.position, SLICE_WORK, |path, watchers| {
+            self.text.push_str(path);
+            self.sessions.extend(watchers.filter_map(&mut session_of));
+            self.ends.push((self.text.len(), self.sessions.len()));
+        });
+        next.inspect(|next| self.position = *next).is_some()
+    }
+
+    /// Each path and the sessions that watch it.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &[SessionId])> {
+        let starts = std::iter::once(&(0, 0)).chain(&self.ends);
+        starts.zip(&self.ends).map(|(start, end)| (&self.text[start.0..end.0], &self.sessions[start.1..end.1]))
+    }
+
+    /// Estimates the size in bytes of a listing that prints each path once for every session that watches it.
+    pub(super) fn expanded_bytes(&self) -> usize {
+        self.iter().map(|(path, sessions)| (path.len() + ENTRY_BYTES) * sessions.len()).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use zoo_core::watch::{WatchKind, WatcherType};
+
+    use super::*;
+
+    #[test]
+    fn watches_that_outlast_the_copy_are_listed_once() {
+        let mut table = WatchTable::new(1);
+        let lasting: BTreeSet<_> = (0..3 * SLICE_WORK).map(|number| format!("/lasting/{number}")).collect();
+        for path in &lasting {
+            table.add(path, WatchKind::Data, Watcher(1));
+            table.add(path, WatchKind::Child, Watcher(2));
+            table.add(&format!("{path}/brief"), WatchKind::Data, Watcher(3));
+        }
+        let (mut list, mut slices) = (WatchList::default(), 1);
+        while list.add_slice(&table, |watcher| Some(SessionId(watcher.0.into()))) {
+            slices += 1;
+            for path in lasting.iter().skip(slices * 100).take(100) {
+                table.remove(&format!("{path}/brief"), WatcherType::Any, Watcher(3));
+                table.add(&format!("{path}/new"), WatchKind::Data, Watcher(3));
+            }
+        }
+        assert!(slices > 6, "{slices} slices");
+        let mut listed: Vec<_> = list.iter().filter(|(_, sessions)| *sessions != [SessionId(3)]).collect();
+        listed.sort_unstable();
+        assert!(listed.into_iter().eq(lasting.iter().map(|path| (path.as_str(), &[SessionId(1)][..]))));
+    }
+}

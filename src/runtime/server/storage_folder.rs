@@ -1,0 +1,185 @@
+//! Opens, locks, tests and recovers a server's data folder.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use zoo_core::ids::{SessionId, Zxid};
+use zoo_core::storage::StorageError;
+use zoo_core::storage::core::LogCore;
+use zoo_core::storage::disk::Disk;
+use zoo_core::storage::epochs::Epochs;
+use zoo_core::storage::recovery::{self, Progress};
+use zoo_core::time::Instant;
+use zoo_core::tree::Tree;
+
+use crate::rt::clock;
+use crate::rt::faulty::FaultyDisk;
+use crate::rt::inbox::Doorbell;
+use crate::rt::ring::{self, OpenError, Ring};
+
+use super::options::Options;
+
+/// Interval of progress messages during recovery.
+const PROGRESS_AFTER: Duration = Duration::from_secs(1);
+
+/// An open data directory.
+pub(super) struct Folder {
+    pub(super) disk: Box<dyn Disk>,
+    pub(super) doorbell: Doorbell,
+    pub(super) is_direct: bool,
+}
+
+/// The state recovered from the folder.
+pub(super) struct Recovered {
+    pub(super) tree: Tree,
+    pub(super) sessions: Vec<(SessionId, i32)>,
+    pub(super) core: LogCore,
+    pub(super) epochs: Epochs,
+    pub(super) history: Vec<(Zxid, Bytes)>,
+    /// Transactions replayed from the log.
+    pub(super) transactions: u64,
+    /// Size of the loaded snapshot in bytes.
+    pub(super) snapshot_len: u64,
+    /// `snapshot_took` is the time spent reading the snapshot. `log_took` is the time spent on the rest of the
+    /// recovery.
+    pub(super) snapshot_took: Duration,
+    pub(super) log_took: Duration,
+}
+
+/// Opens and locks the folder.
+pub(super) fn open(options: &Options) -> Result<Folder, OpenError> {
+    let how = ring::Options {
+        spin: options.cores.spin,
+        snapshot_folder: Some(options.snapshot_folder.clone()),
+        ..ring::Options::default()
+    };
+    let ring = Ring::open(&options.log_folder, &how)?;
+    let is_direct = ring.is_direct();
+    if !is_direct {
+        tracing::warn!(
+            target: "storage",
+            folder = %options.log_folder.display(),
+            "the file system refuses O_DIRECT, using the page cache; writes are equally durable but slower"
+        );
+    }
+    let doorbell = ring.doorbell();
+    let disk: Box<dyn Disk> = match options.fault {
+        Some(fault) => Box::new(FaultyDisk::new(ring, fault)),
+        None => Box::new(ring),
+    };
+    Ok(Folder { disk, doorbell, is_direct })
+}
+
+/// The options for recovery, at startup and after a truncation.
+pub(super) fn how_to_recover(options: &Options) -> recovery::Options {
+    let (history_records_max, history_bytes_max) = options
+        .ensemble
+        .as_ref()
+        .map_or((0, 0), |ensemble| (ensemble.replica.history.count_max, ensemble.replica.history.bytes_max));
+    recovery::Options {
+        tree: options.tree,
+        threads: options.recovery_threads,
+        is_member: options.ensemble.is_some(),
+        history_records_max,
+        history_bytes_max,
+    }
+}
+
+/// Recovers the stored state and opens the log for writing.
+pub(super) fn recover(folder: &mut Folder, options: &Options) -> Result<Recovered, StorageError> {
+    let start = clock::now();
+    let mut reporter = Reporter::new();
+    let mut snapshot_read = start;
+    let recovered = recovery::recover(&mut *folder.disk, &how_to_recover(options), &mut |progress| {
+        if matches!(progress, Progress::Snapshot { .. }) {
+            snapshot_read = clock::now();
+        }
+        reporter.tell(progress);
+    })?;
+    let (snapshot_took, log_took) = (snapshot_read.since(start), clock::now().since(snapshot_read));
+    for damage in &recovered.passed_over {
+        tracing::error!(
+            target: "storage",
+            %damage,
+            "skipped a damaged snapshot; all data was recovered from an older snapshot and the log. The damaged file \
+             is kept as *.damaged and purged later"
+        );
+    }
+    if let Some(torn) = &recovered.log.repairs.torn {
+        let (file, offset, bytes) = (&torn.file, torn.offset, torn.len);
+        tracing::warn!(
+            target: "storage",
+            file, offset, bytes, "truncated a torn write at the end of the log; it was never acknowledged"
+        );
+    }
+    if let Some(log_end) = recovered.log.repairs.behind_snapshot {
+        let snapshot = recovered.log.tail.end.zxid;
+        tracing::warn!(
+            target: "storage",
+            %log_end, %snapshot,
+            "the transaction log is older than the newest snapshot. This server starts from that snapshot and has \
+             lost any later writes. Check whether dataLogDir was restored from an old copy"
+        );
+    }
+    for note in &recovered.log.repairs.notes {
+        tracing::info!(target: "storage", note, "ignored the damaged helper file log.marker; no action is needed");
+    }
+    if let (mismatches @ 1.., Some(first)) = recovered.digest_mismatches {
+        tracing::error!(
+            target: "storage",
+            mismatches, first_zxid = %first,
+            "tree digest differs from the digest in the log; the recovered data may be corrupted"
+        );
+    }
+    tracing::info!(
+        target: "storage",
+        zxid = %recovered.tree.view().zxid(),
+        znodes = recovered.tree.view().node_count(),
+        sessions = recovered.sessions.len(),
+        took_ms = clock::now().since(start).as_millis() as u64,
+        "loaded znodes and sessions from disk"
+    );
+    let core = LogCore::open(&mut *folder.disk, options.storage.clone(), &recovered.log, options.log_id)?;
+    Ok(Recovered {
+        tree: recovered.tree,
+        sessions: recovered.sessions.into_iter().collect(),
+        core,
+        epochs: recovered.epochs,
+        history: recovered.history,
+        transactions: recovered.transactions,
+        snapshot_len: recovered.snapshot_len,
+        snapshot_took,
+        log_took,
+    })
+}
+
+/// Logs the progress of a long recovery.
+pub(super) struct Reporter {
+    told: Instant,
+}
+
+impl Reporter {
+    pub(super) fn new() -> Self {
+        Self { told: clock::now() }
+    }
+
+    pub(super) fn tell(&mut self, progress: Progress) {
+        let now = clock::now();
+        if now.since(self.told) < PROGRESS_AFTER {
+            return;
+        }
+        self.told = now;
+        match progress {
+            Progress::Snapshot { zxid, read, len } => {
+                let percent = (read * 100).checked_div(len).unwrap_or(100).min(100);
+                tracing::warn!(target: "storage", snapshot = %zxid, percent, "still recovering: loading the snapshot");
+            }
+            Progress::Log { zxid, transactions, segments_left } => {
+                tracing::warn!(
+                    target: "storage",
+                    %zxid, transactions, segments_left, "still recovering: replaying the transaction log"
+                );
+            }
+        }
+    }
+}

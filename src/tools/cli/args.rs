@@ -1,0 +1,416 @@
+//! Defines the subcommands, flags and help texts of `zoo-server`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Parser, Subcommand, ValueEnum};
+use zoo_core::ids::Zxid;
+
+use super::bench::BenchArgs;
+use super::client_tls::TlsArgs;
+use super::setting::parse_setting;
+use super::shell::ShellArgs;
+
+const AFTER_HELP: &str = "\
+Examples:
+  zoo-server                                one server on 127.0.0.1:2181, data in ./data
+  zoo-server run /etc/zookeeper/zoo.cfg     replace an Apache ZooKeeper server
+  zoo-server run 2181 /var/lib/zoo          client port and data folder, without a zoo.cfg
+  zoo-server run -D clientPort=0 --check    print the effective configuration and exit
+  zoo-server shell -server localhost:2181 ls /
+  zoo-server status zk1,zk2,zk3             roles and health of an ensemble
+  zoo-server bench mix --rate 20000         throughput and latency of any ZooKeeper server
+  zoo-server log verify data                check the transaction log for damage and gaps
+
+A running server has a web console at http://HOST:8080/ (admin.serverPort). The same port serves
+/commands, /metrics, /health/live and /health/ready.
+
+Exit codes:
+  0  success, or clean shutdown
+  1  failure at runtime, or a command found a problem
+  2  invalid command line or configuration
+  3  the data folder cannot be used; for `status`, no quorum or no response
+  4  the admin port cannot be opened";
+
+/// By default only problems are logged, plus startup and shutdown. An ensemble member also logs each new leader and the
+/// reason for each election.
+const LOG_LEVEL_DEFAULT: &str = "warn,server=info,ensemble=info,import=info";
+
+/// A coordination server that every ZooKeeper client can use unchanged.
+#[derive(Clone, Debug, Parser)]
+#[command(name = "zoo-server", version, after_help = AFTER_HELP, max_term_width = 120)]
+pub(super) struct Cli {
+    #[command(flatten)]
+    pub(super) log: LogArgs,
+
+    /// The subcommand; `run` by default.
+    #[command(subcommand)]
+    pub(super) command: Option<Command>,
+}
+
+/// Logging options. Logs go to standard error.
+#[derive(Args, Clone, Debug)]
+pub(super) struct LogArgs {
+    /// Log level: off, error, warn, info, debug or trace; or per target, as in `warn,storage=debug`. The targets are
+    /// server, ensemble, storage, import, client and http.
+    #[arg(
+        long,
+        global = true,
+        value_name = "LEVEL",
+        default_value = LOG_LEVEL_DEFAULT,
+        help_heading = "Logging (to standard error)"
+    )]
+    pub(super) log_level: String,
+
+    /// Format of log lines.
+    #[arg(
+        long,
+        global = true,
+        value_name = "FORMAT",
+        default_value = "text",
+        help_heading = "Logging (to standard error)"
+    )]
+    pub(super) log_format: LogFormat,
+}
+
+/// Format of log lines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum LogFormat {
+    /// Human-readable text.
+    Text,
+    /// One JSON object per line.
+    Json,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+pub(super) enum Command {
+    /// Start the server.
+    Run(RunArgs),
+    /// Interactive shell with zkCli's commands.
+    Shell(ShellArgs),
+    /// Show whether a server or an ensemble is healthy. Also works with Apache ZooKeeper.
+    Status(StatusArgs),
+    /// Measure the throughput and latency of any ZooKeeper server.
+    Bench(Box<BenchArgs>),
+    /// Import the data of an Apache ZooKeeper server. `run` does this automatically at the first start.
+    Import(ImportArgs),
+    /// Write the data in Apache ZooKeeper's format. Stop this server first.
+    Export(ExportArgs),
+    /// Inspect and verify the transaction log.
+    #[command(subcommand)]
+    Log(LogCommand),
+    /// Inspect and verify snapshots.
+    #[command(subcommand)]
+    Snapshot(SnapshotCommand),
+    /// Print a Grafana dashboard or Prometheus alert rules.
+    #[command(subcommand)]
+    Dashboard(DashboardCommand),
+}
+
+const STATUS_AFTER_HELP: &str = "\
+Examples:
+  zoo-server status                                the server on this machine
+  zoo-server status zk1:2181,zk2:2181,zk3:2181     a connect string
+  zoo-server status zk1:8080,zk2:8080,zk3:8080     admin ports, which report more details
+  zoo-server status --json zk1,zk2,zk3 | jq -r .verdict
+
+Exit codes:
+  0  healthy
+  1  degraded: clients are served, but a server is down, not ready or has a warning
+  2  invalid command line
+  3  unavailable: there is no quorum, or no server responds";
+
+/// Options of `status`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = STATUS_AFTER_HELP)]
+pub(super) struct StatusArgs {
+    /// The client ports or admin ports to query. A host without a port means port 2181. Without arguments, queries
+    /// 127.0.0.1:8080, and falls back to 127.0.0.1:2181 if port 8080 returns no status.
+    #[arg(value_name = "HOST:PORT,...")]
+    pub(super) servers: Vec<String>,
+
+    /// Print one JSON object instead of a table.
+    #[arg(long)]
+    pub(super) json: bool,
+
+    /// How long to wait for all servers, in milliseconds.
+    #[arg(long, value_name = "MS", default_value_t = 3000, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(super) timeout: u32,
+
+    #[command(flatten)]
+    pub(super) tls: TlsArgs,
+}
+
+/// Subcommands of `dashboard`.
+#[derive(Clone, Copy, Debug, Subcommand)]
+pub(super) enum DashboardCommand {
+    /// Print a Grafana dashboard as JSON. Load it with Dashboards > New > Import, or provision it as a file.
+    Grafana,
+    /// Print Prometheus alert rules as YAML. Save them, and list the file under `rule_files` in prometheus.yml.
+    Alerts,
+}
+
+/// Subcommands of `log`.
+#[derive(Clone, Debug, Subcommand)]
+pub(super) enum LogCommand {
+    /// Print all transactions in order, including damaged regions and the records after them.
+    Dump(LogDumpArgs),
+    /// Check every file for damage, and the log for gaps. Exits with 1 if a check fails.
+    Verify(InspectArgs),
+}
+
+/// Subcommands of `snapshot`.
+#[derive(Clone, Debug, Subcommand)]
+pub(super) enum SnapshotCommand {
+    /// Print the contents of a snapshot, or of the newest snapshot in a folder.
+    Dump(SnapshotDumpArgs),
+    /// Check snapshots for damage. Exits with 1 if one is damaged or incomplete.
+    Verify(InspectArgs),
+}
+
+/// The files to inspect. The inspection does not change or lock them, so it is safe while a server is running.
+#[derive(Args, Clone, Debug)]
+pub(super) struct InspectArgs {
+    /// A data folder, or one file in it. Use dataDir, or dataLogDir if the log is stored there.
+    #[arg(value_name = "FOLDER | FILE", default_value = "data")]
+    pub(super) path: PathBuf,
+
+    /// Print one JSON object per line.
+    #[arg(long)]
+    pub(super) json: bool,
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "\
+Examples:
+  zoo-server log dump /var/lib/zookeeper --from 0x1a2 --to 0x1b0
+  zoo-server log dump --json --data data | jq 'select(.op == \"create\")'")]
+pub(super) struct LogDumpArgs {
+    #[command(flatten)]
+    pub(super) inspect: InspectArgs,
+
+    /// The first zxid to show, as 0x1f or as a decimal number.
+    #[arg(long, value_name = "ZXID", value_parser = parse_zxid)]
+    pub(super) from: Option<Zxid>,
+
+    /// The last zxid to show.
+    #[arg(long, value_name = "ZXID", value_parser = parse_zxid)]
+    pub(super) to: Option<Zxid>,
+
+    /// Show the data itself, not only its length. The data is escaped, or base64-encoded in JSON output.
+    #[arg(long)]
+    pub(super) data: bool,
+
+    /// Also show frames, the groups of records that were made durable together.
+    #[arg(long)]
+    pub(super) frames: bool,
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "\
+Examples:
+  zoo-server snapshot dump /var/lib/zookeeper
+  zoo-server snapshot dump --json data/zoo-1/snapshot.00000000000186a0 | jq 'select(.item == \"znode\").path'")]
+pub(super) struct SnapshotDumpArgs {
+    #[command(flatten)]
+    pub(super) inspect: InspectArgs,
+
+    /// Show data too (escaped; base64 in JSON), not only its length.
+    #[arg(long)]
+    pub(super) data: bool,
+}
+
+fn parse_zxid(text: &str) -> Result<Zxid, String> {
+    let number = match text.strip_prefix("0x") {
+        Some(hex) => i64::from_str_radix(hex, 16),
+        None => text.parse(),
+    };
+    number.map(Zxid).map_err(|_| "write it as 0x1f, or as a decimal number".to_owned())
+}
+
+/// Options of `run`.
+#[derive(Args, Clone, Debug, Default)]
+#[command(
+    override_usage = "zoo-server run [OPTIONS] [ZOO_CFG]\n       zoo-server run [OPTIONS] PORT DATA_DIR [TICK_TIME [MAX_CLIENT_CNXNS]]",
+    after_help = RUN_AFTER_HELP
+)]
+pub(super) struct RunArgs {
+    /// Either the path of a zoo.cfg, or a client port and a data folder. The folder may be followed by tickTime
+    /// (milliseconds) and maxClientCnxns. Default: port 2181 on 127.0.0.1, data in ./data.
+    #[arg(value_name = "ZOO_CFG | PORT DATA_DIR ...", num_args = 0..=4)]
+    pub(super) words: Vec<String>,
+
+    /// Set a key of zoo.cfg, or a property that Apache's server takes as -Dkey=value. Overrides the file.
+    #[arg(short = 'D', long = "set", value_name = "KEY=VALUE", value_parser = parse_setting)]
+    pub(super) settings: Vec<(String, String)>,
+
+    /// Validate the configuration, print the effective values and exit. Exits with 1 if there are unknown keys.
+    #[arg(long)]
+    pub(super) check: bool,
+
+    /// With --check: accept keys that neither this server nor Apache's knows.
+    #[arg(long, requires = "check")]
+    pub(super) allow_unknown_keys: bool,
+}
+
+const RUN_AFTER_HELP: &str = "\
+Some keys specific to this server, for zoo.cfg or -D (the configuration guide lists all):
+  zoo.shards        number of shards (one for each remaining core)
+  zoo.shard.cores   their cores, as 2-7,9
+  zoo.replica.core  core of the replica (the first; with 2 cores the second)
+  zoo.log.core      core of the log (the first with up to 4 cores, else the second)
+  zoo.spin          microseconds that replica and log poll for work before they sleep
+  zoo.sessionPasswords=apache
+                    use Apache's session passwords; set it before you go back to Apache's server
+
+SIGTERM, SIGINT and SIGHUP (except under nohup) shut the server down cleanly. All acknowledged writes are kept.
+
+Examples:
+  zoo-server run zoo.cfg
+  zoo-server run zoo.cfg -Dzookeeper.4lw.commands.whitelist='*' -D jute.maxbuffer=0x3fffff
+  zoo-server run 2181 /var/lib/zoo 2000 100";
+
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "\
+Examples:
+  zoo-server import --check /etc/zookeeper/zoo.cfg                   check that all data can be imported; changes nothing
+  zoo-server import --cut-at 0x1a2b /etc/zookeeper/zoo.cfg           the log is damaged after this zxid: discard the rest")]
+pub(super) struct ImportArgs {
+    #[command(flatten)]
+    pub(super) config: ConfigArgs,
+
+    /// Read and check all data without writing anything. The exit code is 1 if anything is wrong with the data.
+    #[arg(long, conflicts_with = "preferred")]
+    pub(super) check: bool,
+
+    /// Discard all transactions after this zxid.
+    #[arg(long, value_name = "ZXID", value_parser = parse_zxid)]
+    pub(super) cut_at: Option<Zxid>,
+
+    /// The folder to use if both version-2 (Apache's data) and zoo-1 (this server's data) have changed. The other
+    /// folder is not deleted.
+    #[arg(long = "use", value_name = "FOLDER")]
+    pub(super) preferred: Option<Preferred>,
+}
+
+/// The folder in dataDir that `--use` selects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Preferred {
+    /// The data of Apache ZooKeeper.
+    #[value(name = "version-2")]
+    Apache,
+    /// The data of this server.
+    #[value(name = "zoo-1")]
+    Own,
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "\
+The data goes to version-2 in dataDir and dataLogDir. If there is such a folder, it is kept as version-2.until-ZXID.
+
+Example:
+  zoo-server export /etc/zookeeper/zoo.cfg")]
+pub(super) struct ExportArgs {
+    #[command(flatten)]
+    pub(super) config: ConfigArgs,
+}
+
+/// The arguments that select the server's configuration for `import` and `export`.
+#[derive(Args, Clone, Debug)]
+pub(super) struct ConfigArgs {
+    /// The server's zoo.cfg.
+    #[arg(value_name = "ZOO_CFG")]
+    pub(super) file: PathBuf,
+
+    /// Set a key of zoo.cfg, or a property that Apache's server takes as -Dkey=value.
+    #[arg(short = 'D', long = "set", value_name = "KEY=VALUE", value_parser = parse_setting)]
+    pub(super) settings: Vec<(String, String)>,
+}
+
+impl RunArgs {
+    /// The configuration source that the positional arguments select.
+    pub(super) fn source(&self) -> Result<crate::config::Source, String> {
+        use crate::config::Source;
+        let number = |word: &String, what: &str| {
+            word.parse::<i32>().map_err(|_| {
+                format!("\"{word}\" is not a {what}: usage is PORT DATA_DIR [TICK_TIME [MAX_CLIENT_CNXNS]]")
+            })
+        };
+        match self.words.as_slice() {
+            [] => Ok(Source::Default),
+            [file] => Ok(Source::File(PathBuf::from(file))),
+            [port, data_dir, rest @ ..] => Ok(Source::Arguments {
+                port: u16::try_from(number(port, "port")?)
+                    .map_err(|_| format!("{port} is not a port: expected 0 to 65535"))?,
+                data_dir: PathBuf::from(data_dir),
+                tick_ms: rest.first().map(|word| number(word, "tickTime")).transpose()?,
+                max_client_cnxns: rest.get(1).map(|word| number(word, "number of connections")).transpose()?,
+            }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+    use crate::config::Source;
+
+    fn run_args(line: &str) -> RunArgs {
+        let words = ["zoo-server"].into_iter().chain(line.split_whitespace());
+        match Cli::try_parse_from(words).expect("valid command line").command {
+            Some(Command::Run(args)) => args,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn clap_definition_is_valid() {
+        Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn no_arguments_default_to_the_run_command() {
+        let cli = Cli::try_parse_from(["zoo-server"]).expect("valid command line");
+        assert!(cli.command.is_none());
+        assert_eq!((cli.log.log_level.as_str(), cli.log.log_format), (LOG_LEVEL_DEFAULT, LogFormat::Text));
+        assert_eq!(RunArgs::default().source(), Ok(Source::Default));
+    }
+
+    #[test]
+    fn bench_workload_accepts_tls_options() {
+        let line = "zoo-server bench mix --cacert ca.pem --connections 1";
+        match Cli::try_parse_from(line.split(' ')).expect("valid command line").command {
+            Some(Command::Bench(args)) => assert!(args.has_load()),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn sources() {
+        assert_eq!(run_args("run conf/zoo.cfg").source(), Ok(Source::File("conf/zoo.cfg".into())));
+        assert_eq!(
+            run_args("run 2181 /data 500").source(),
+            Ok(Source::Arguments { port: 2181, data_dir: "/data".into(), tick_ms: Some(500), max_client_cnxns: None })
+        );
+        assert!(run_args("run zoo.cfg other.cfg").source().unwrap_err().contains("\"zoo.cfg\" is not a port"));
+        assert!(run_args("run 70000 /data").source().unwrap_err().contains("70000 is not a port"));
+        assert!(Cli::try_parse_from(["zoo-server", "run", "1", "2", "3", "4", "5"]).is_err());
+    }
+
+    #[test]
+    fn settings_are_accepted_with_dash_d_and_with_set() {
+        let args = run_args("run -Dzookeeper.snapCount=5 --set a=b=c -D x= zoo.cfg --log-level debug");
+        let own = |key: &str, value: &str| (key.to_owned(), value.to_owned());
+        assert_eq!(args.settings, [own("zookeeper.snapCount", "5"), own("a", "b=c"), own("x", "")]);
+        assert_eq!(args.words, ["zoo.cfg"]);
+        assert!(Cli::try_parse_from(["zoo-server", "run", "-D", "novalue"]).is_err());
+    }
+
+    #[test]
+    fn zxids() {
+        assert_eq!(parse_zxid("0x1f"), Ok(Zxid(31)));
+        assert_eq!(parse_zxid("31"), Ok(Zxid(31)));
+        assert!(parse_zxid("1f").is_err());
+    }
+}

@@ -1,0 +1,325 @@
+//! One client connection of the load generator: its socket, session and outstanding requests.
+
+use std::io::{self, ErrorKind, Write};
+use std::time::Duration;
+
+use zoo_core::ids::Zxid;
+use zoo_core::wire::header::Xid;
+use zoo_core::wire::op::OpCode;
+use zoo_runtime::client::frames::{next_xid, put_ping, put_request};
+use zoo_runtime::client::handshake::{self, Credentials};
+
+use super::socket::Socket;
+use super::template::Template;
+
+/// The requested session timeout.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A batch is written when it reaches this size. Further requests go into the next batch.
+const BATCH_LEN_MAX: usize = 256 << 10;
+
+/// Operations that are measured separately.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[repr(u8)]
+pub(super) enum Op {
+    /// getData.
+    Get,
+    /// Replaces a znode's data with `setData`.
+    Set,
+    /// Creates a znode.
+    Create,
+    /// Deletes a znode.
+    Delete,
+    /// Reads a znode's stat with `exists`.
+    Exists,
+    /// A `getChildren2` request.
+    Children,
+    /// A `multi` request.
+    Multi,
+    /// Opening a session, measured from the start of the TCP connection until the server grants the session.
+    Connect,
+    /// Closes a session with `closeSession`.
+    Close,
+    /// A session's lifecycle: connect, create an ephemeral znode, close.
+    Session,
+    /// A `getData` request that sets a watch.
+    Watch,
+    /// The time from sending a setData until a watcher receives the event.
+    Event,
+}
+
+impl Op {
+    pub(super) const ALL: [Self; 12] = [
+        Self::Get,
+        Self::Set,
+        Self::Create,
+        Self::Delete,
+        Self::Exists,
+        Self::Children,
+        Self::Multi,
+        Self::Connect,
+        Self::Close,
+        Self::Session,
+        Self::Watch,
+        Self::Event,
+    ];
+
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Get => "get",
+            Self::Set => "set",
+            Self::Create => "create",
+            Self::Delete => "delete",
+            Self::Exists => "exists",
+            Self::Children => "children",
+            Self::Multi => "multi",
+            Self::Connect => "connect",
+            Self::Close => "close",
+            Self::Session => "session",
+            Self::Watch => "watch",
+            Self::Event => "event",
+        }
+    }
+}
+
+/// An outstanding request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Slot {
+    /// Start of the latency measurement, in nanoseconds since the run began.
+    pub(super) since: u64,
+    /// A value that the workload needs again when the response arrives. Usually it is the number in the znode's name.
+    pub(super) key: u32,
+    pub(super) op: Op,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum State {
+    /// No socket. The next attempt to connect is due at `retry_at`.
+    Down { retry_at: u64 },
+    /// The socket is being connected.
+    Connecting,
+    /// Waiting for the connect response.
+    Opening,
+    /// The connection may send requests.
+    Open,
+}
+
+#[derive(Debug)]
+pub(super) struct Connection {
+    /// The connection's index among all connections of the run.
+    pub(super) number: u32,
+    pub(super) state: State,
+    pub(super) stream: Option<Socket>,
+    /// The index of the server to connect to, in the list of hosts. After a connection failure, it advances to the next
+    /// host.
+    pub(super) host: usize,
+    /// The received bytes of a frame that has not arrived completely.
+    pub(super) input: Vec<u8>,
+    output: Vec<u8>,
+    written: usize,
+    /// A ring buffer of the outstanding requests. The next free slot is at index `sent`, and the oldest request is at
+    /// index `answered`, both modulo the buffer's length.
+    slots: Box<[Slot]>,
+    /// The maximum number of requests that may be outstanding at once.
+    outstanding_max: u64,
+    sent: u64,
+    answered: u64,
+    xid_sent: i32,
+    xid_answered: i32,
+    pub(super) zxid_seen: i64,
+    credentials: Credentials,
+    pub(super) timeout_ms: u32,
+    /// The time of the last write to the socket.
+    pub(super) written_at: u64,
+    /// The time from which the latency of opening the session is measured.
+    pub(super) open_since: u64,
+    /// These two counters are used in a fixed-rate run. `owed` counts the requests that are due but not sent yet.
+    /// `made` counts the requests that were sent.
+    pub(super) owed: u64,
+    pub(super) made: u64,
+    /// A counter for the workload's use, such as the next znode to create.
+    pub(super) counter: u32,
+    /// The workload's current step on this connection.
+    pub(super) step: u32,
+}
+
+impl Connection {
+    pub(super) fn new(number: u32, host: usize, outstanding: usize) -> Self {
+        let slot = Slot { since: 0, key: 0, op: Op::Get };
+        Self {
+            number,
+            state: State::Down { retry_at: 0 },
+            stream: None,
+            host,
+            input: Vec::new(),
+            output: Vec::new(),
+            written: 0,
+            slots: vec![slot; outstanding.next_power_of_two()].into_boxed_slice(),
+            outstanding_max: outstanding as u64,
+            sent: 0,
+            answered: 0,
+            xid_sent: 0,
+            xid_answered: 0,
+            zxid_seen: 0,
+            credentials: Credentials::NONE,
+            timeout_ms: 0,
+            written_at: 0,
+            open_since: 0,
+            owed: 0,
+            made: 0,
+            counter: 0,
+            step: 0,
+        }
+    }
+
+    pub(super) const fn outstanding(&self) -> u64 {
+        self.sent - self.answered
+    }
+
+    /// Whether one more request may be added to the batch.
+    pub(super) const fn has_room(&self) -> bool {
+        self.outstanding() < self.outstanding_max && self.output.len() < BATCH_LEN_MAX
+    }
+
+    /// Sets the maximum number of outstanding requests.
+    pub(super) fn limit(&mut self, outstanding: usize) {
+        assert!(outstanding > 0 && outstanding <= self.slots.len(), "the limit must be between 1 and the slot count");
+        self.outstanding_max = outstanding as u64;
+    }
+
+    pub(super) const fn is_open(&self) -> bool {
+        matches!(self.state, State::Open)
+    }
+
+    /// Adds a request to the batch.
+    pub(super) fn push(&mut self, template: &Template, numbers: &[u32], slot: Slot) {
+        let xid = self.take(slot);
+        template.put(&mut self.output, xid, numbers);
+    }
+
+    /// Like `push`, but for a request without a template: `encode` writes the request's body.
+    pub(super) fn push_rare(&mut self, op: OpCode, slot: Slot, encode: impl FnOnce(&mut Vec<u8>)) {
+        let xid = Xid(self.take(slot));
+        put_request(&mut self.output, xid, op, encode);
+    }
+
+    const fn place(&self, count: u64) -> usize {
+        count as usize & (self.slots.len() - 1)
+    }
+
+    fn take(&mut self, slot: Slot) -> i32 {
+        let place = self.place(self.sent);
+        debug_assert!(self.outstanding() < self.slots.len() as u64, "the caller must check has_room first");
+        self.slots[place] = slot;
+        self.sent += 1;
+        self.xid_sent = next_xid(self.xid_sent);
+        self.xid_sent
+    }
+
+    pub(super) fn ping(&mut self) {
+        put_ping(&mut self.output);
+    }
+
+    /// Completes the oldest outstanding request. Returns `None` if `xid` does not match it.
+    pub(super) fn answer(&mut self, xid: i32) -> Option<Slot> {
+        let expected = next_xid(self.xid_answered);
+        if xid != expected || self.outstanding() == 0 {
+            return None;
+        }
+        let place = self.place(self.answered);
+        self.xid_answered = expected;
+        self.answered += 1;
+        Some(self.slots[place])
+    }
+
+    /// Queues a connect request that opens a session or resumes the previous one.
+    pub(super) fn ask_for_session(&mut self) {
+        self.state = State::Opening;
+        handshake::put_request(&mut self.output, &self.credentials, Zxid(self.zxid_seen), SESSION_TIMEOUT, false);
+    }
+
+    /// Handles the connect response. Returns false if the previous session has expired.
+    pub(super) fn session_granted(&mut self, frame: &[u8]) -> Result<bool, &'static str> {
+        let Some(grant) = handshake::decode_response(frame).map_err(|_| "malformed connect response")? else {
+            self.forget_session();
+            return Ok(false);
+        };
+        self.credentials = grant.credentials;
+        self.timeout_ms = grant.timeout_ms;
+        self.state = State::Open;
+        Ok(true)
+    }
+
+    /// Makes the next connect request open a new session.
+    pub(super) const fn forget_session(&mut self) {
+        self.credentials = Credentials::NONE;
+    }
+
+    /// Closes the socket, discards the outstanding requests and returns their number.
+    pub(super) fn drop_stream(&mut self, retry_at: u64) -> u64 {
+        let lost = self.outstanding();
+        self.stream = None;
+        self.state = State::Down { retry_at };
+        self.input.clear();
+        self.output.clear();
+        self.written = 0;
+        self.answered = self.sent;
+        (self.xid_sent, self.xid_answered) = (0, 0);
+        lost
+    }
+
+    /// Whether bytes wait to be written.
+    pub(super) fn has_output(&self) -> bool {
+        !self.output.is_empty() || self.stream.as_ref().is_some_and(Socket::has_output)
+    }
+
+    /// Writes as much as the socket accepts, and returns the number of bytes.
+    pub(super) fn flush(&mut self, now: u64) -> io::Result<usize> {
+        let Some(stream) = &mut self.stream else {
+            return Ok(0);
+        };
+        let start = self.written;
+        let mut total = 0;
+        while self.written < self.output.len() {
+            match stream.write(&self.output[self.written..]) {
+                Ok(0) => return Err(ErrorKind::WriteZero.into()),
+                Ok(len) => self.written += len,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(self.written - start),
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+            total = self.written - start;
+            self.written_at = now;
+        }
+        self.output.clear();
+        self.written = 0;
+        match stream.flush() {
+            Err(error) if error.kind() != ErrorKind::WouldBlock => Err(error),
+            _ => Ok(total),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn answers_come_in_order() {
+        let mut connection = Connection::new(0, 0, 2);
+        let template = Template::new(OpCode::SYNC, |_| {});
+        for key in [5, 6] {
+            assert!(connection.has_room());
+            connection.push(&template, &[], Slot { since: 1, key, op: Op::Get });
+        }
+        assert!(!connection.has_room());
+        assert!(connection.answer(2).is_none(), "out-of-order response");
+        assert_eq!(connection.answer(1).map(|slot| slot.key), Some(5));
+        assert!(connection.answer(1).is_none(), "duplicate response");
+        assert_eq!(connection.answer(2).map(|slot| slot.key), Some(6));
+        assert!(connection.answer(3).is_none(), "response without a request");
+        connection.push(&template, &[], Slot { since: 1, key: 7, op: Op::Get });
+        assert_eq!(connection.drop_stream(9), 1);
+        assert_eq!((connection.outstanding(), connection.state), (0, State::Down { retry_at: 9 }));
+    }
+}

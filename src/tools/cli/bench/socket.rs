@@ -1,0 +1,146 @@
+//! A non-blocking socket, plain or with TLS.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::TcpStream;
+
+use zoo_runtime::tls::{Connector, Session};
+
+/// Maximum number of bytes that one `write` call encrypts. This bounds the encrypted data that waits for the socket.
+const SEAL_LEN_MAX: usize = 64 << 10;
+
+/// The TLS settings for the connections to the servers under test.
+#[derive(Debug)]
+pub(super) struct Tls {
+    pub(super) connector: Connector,
+    /// Each server's host name as the user gave it, by server index. A server's certificate must be valid for that host
+    /// name.
+    pub(super) names: Vec<String>,
+}
+
+#[derive(Debug)]
+pub(super) struct Socket {
+    stream: TcpStream,
+    tls: Option<Box<Secured>>,
+}
+
+#[derive(Debug)]
+struct Secured {
+    session: Session,
+    received: Vec<u8>,
+    /// Decrypted bytes that have not been read yet.
+    opened: Vec<u8>,
+    read: usize,
+    /// TLS records that have not been written to the socket yet.
+    sealed: Vec<u8>,
+    written: usize,
+}
+
+impl Socket {
+    /// Wraps a stream whose connection is still being established. `server` is the index of the target host, and
+    /// selects the host name for TLS.
+    pub(super) fn new(stream: TcpStream, tls: Option<&Tls>, server: usize) -> io::Result<Self> {
+        let Some(tls) = tls else { return Ok(Self { stream, tls: None }) };
+        let session = Session::connect(&tls.connector, &tls.names[server]).map_err(invalid)?;
+        let secured = Secured {
+            session,
+            received: vec![0; SEAL_LEN_MAX],
+            opened: Vec::new(),
+            read: 0,
+            sealed: Vec::new(),
+            written: 0,
+        };
+        Ok(Self { stream, tls: Some(Box::new(secured)) })
+    }
+
+    /// Returns the error of a failed connection attempt.
+    pub(super) fn take_error(&self) -> io::Result<Option<io::Error>> {
+        self.stream.take_error()
+    }
+
+    /// Whether TLS records are waiting to be written.
+    pub(super) fn has_output(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.written < tls.sealed.len())
+    }
+}
+
+impl Secured {
+    /// Writes TLS records until none are left.
+    fn flush(&mut self, stream: &mut TcpStream) -> io::Result<()> {
+        self.session.unsent(&mut self.sealed);
+        while self.written < self.sealed.len() {
+            match stream.write(&self.sealed[self.written..]) {
+                Ok(0) => return Err(ErrorKind::WriteZero.into()),
+                Ok(len) => self.written += len,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.sealed.clear();
+        self.written = 0;
+        Ok(())
+    }
+
+    /// Moves decrypted bytes to `out` and returns their number.
+    fn give(&mut self, out: &mut [u8]) -> usize {
+        let len = out.len().min(self.opened.len() - self.read);
+        out[..len].copy_from_slice(&self.opened[self.read..self.read + len]);
+        self.read += len;
+        if self.read == self.opened.len() {
+            self.opened.clear();
+            self.read = 0;
+        }
+        len
+    }
+}
+
+/// With TLS, `read` keeps reading until `out` is full or the socket is empty. If it stopped earlier, the remaining data
+/// could stay unread, because the poller reports only newly arrived data.
+impl Read for Socket {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let Some(tls) = &mut self.tls else { return self.stream.read(out) };
+        let mut len = tls.give(out);
+        while len < out.len() {
+            match self.stream.read(&mut tls.received) {
+                Ok(0) => break,
+                Ok(received) => {
+                    let taken = tls.session.take(&tls.received[..received], &mut tls.opened);
+                    match tls.flush(&mut self.stream) {
+                        Err(error) if error.kind() != ErrorKind::WouldBlock && taken.is_ok() => return Err(error),
+                        _ => {}
+                    }
+                    taken.map_err(invalid)?;
+                    len += tls.give(&mut out[len..]);
+                }
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) if error.kind() == ErrorKind::WouldBlock && len > 0 => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(len)
+    }
+}
+
+/// With TLS, `write` returns `WouldBlock` during the handshake, and while earlier TLS records are still unsent.
+impl Write for Socket {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let Some(tls) = &mut self.tls else { return self.stream.write(bytes) };
+        tls.flush(&mut self.stream)?;
+        if tls.session.is_handshaking() {
+            return Err(ErrorKind::WouldBlock.into());
+        }
+        let len = bytes.len().min(SEAL_LEN_MAX);
+        tls.session.seal(&bytes[..len]);
+        match tls.flush(&mut self.stream) {
+            Err(error) if error.kind() != ErrorKind::WouldBlock => Err(error),
+            _ => Ok(len),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.tls.as_mut().map_or(Ok(()), |tls| tls.flush(&mut self.stream))
+    }
+}
+
+fn invalid(problem: String) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, problem)
+}

@@ -1,0 +1,798 @@
+//! One thread of the load generator: its connections and its event loop.
+//!
+//! The [`Work`] builds requests and checks responses. The [`Plan`] decides when to send:
+//!
+//! - *closed loop*: each connection keeps a fixed number of requests outstanding. When responses arrive, it sends as
+//!   many new requests in one socket write. Latency is measured from the time that batch was built, just before the
+//!   write.
+//! - *fixed rate*: each request has a predetermined due time, and the connections take turns to send. Latency is
+//!   measured from the due time, even if sending was delayed. A server stall therefore shows in every request that was
+//!   due during the stall (no coordinated omission).
+//!
+//! To keep the overhead low, the worker reads the clock only once per socket read and once per wait for events.
+
+use std::io::{ErrorKind, Read};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use zoo_runtime::client::frames::first_frame;
+use zoo_runtime::rt::poller::{Poller, Ready, connect, wake_sharply};
+
+use super::connection::{Connection, Op, Slot, State};
+use super::record::Recorder;
+use super::socket::{Socket, Tls};
+
+/// Size of the read buffer.
+const READ_LEN: usize = 256 << 10;
+
+/// Interval of the periodic checks, in nanoseconds.
+const TICK: u64 = 50_000_000;
+
+/// Delay before reconnecting, in nanoseconds.
+const RETRY: u64 = 100_000_000;
+
+/// Timeout for opening a session, in nanoseconds.
+const OPEN_MAX: u64 = 20_000_000_000;
+
+/// How long the worker waits before it gives up, in nanoseconds. After its last request, the worker waits this long for
+/// the remaining responses. If it has no open connection, it waits this long for one to open.
+const PATIENCE: u64 = 30_000_000_000;
+
+/// Maximum concurrent connection attempts per thread, so that the server's accept queue does not overflow. Churn
+/// workloads ignore the limit, because they are meant to stress that queue.
+const OPENING_MAX: usize = 128;
+
+/// A workload: builds requests and checks responses.
+pub(super) trait Work {
+    /// Whether this is a churn workload, which repeatedly opens a connection, uses it briefly and closes it.
+    const CHURNS: bool = false;
+
+    /// Adds the next request to the connection's batch. Returns false if no request is ready for this connection.
+    fn next(&mut self, connection: &mut Connection, since: u64) -> bool;
+
+    /// Validates the body of a successful response.
+    fn check(&mut self, connection: &Connection, slot: Slot, zxid: i64, body: &[u8]) -> Result<(), &'static str>;
+
+    /// Whether the workload counts an operation that failed with this error code as successful.
+    fn excuses(&self, _op: Op, _error: i32) -> bool {
+        false
+    }
+
+    /// Called for every response, successful or not.
+    fn answered(&mut self, _connection: &mut Connection, _slot: Slot, _now: u64, _record: &mut Recorder) -> After {
+        After::Go
+    }
+
+    /// Called before a connection opens a new session. This happens only in churn workloads, which keep opening and
+    /// closing sessions.
+    fn begins(&mut self, _connection: &mut Connection) {}
+
+    /// Called when a connection is lost.
+    fn lost(&mut self, _connection: &mut Connection) {}
+
+    /// Handles a watch event. Fails if the event is unexpected.
+    fn event(
+        &mut self,
+        _connection: &mut Connection,
+        _body: &[u8],
+        _now: u64,
+        _record: &mut Recorder,
+    ) -> Result<(), &'static str> {
+        Err("unexpected watch event")
+    }
+
+    /// Whether all requests have been issued. An endless workload never returns true, and runs until the plan's end
+    /// time.
+    fn is_done(&self) -> bool {
+        false
+    }
+
+    /// The operation type under which the statistics record requests that were due but never sent.
+    fn op(&self) -> Op {
+        Op::Get
+    }
+}
+
+/// What the worker does after it has received a response.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum After {
+    /// Send the next request.
+    Go,
+    /// Send the next request, and also let the thread's first connection start sending. The watch workload returns this
+    /// value once it has set all its watches. That workload writes on the first connection, and must not start writing
+    /// earlier.
+    First,
+    /// The session and its connection are closed.
+    Ended,
+}
+
+/// The schedule of requests. Times are nanoseconds since the run began.
+#[derive(Debug)]
+pub(super) struct Plan<'a> {
+    /// No requests are issued after this time.
+    pub(super) until: u64,
+    /// The fixed request rate. With `None`, each connection sends a new request as soon as a response arrives.
+    pub(super) pace: Option<Pace>,
+    /// Set by another thread to stop early.
+    pub(super) stop: &'a AtomicBool,
+    /// Whether a failed or lost connection aborts the run.
+    pub(super) strict: bool,
+}
+
+impl<'a> Plan<'a> {
+    /// A plan that runs until the work is done. Any connection failure aborts the run.
+    pub(super) const fn strict(stop: &'a AtomicBool) -> Self {
+        Self { until: u64::MAX, pace: None, stop, strict: true }
+    }
+}
+
+/// A schedule for sending requests at a fixed rate. On connection `c`, request `k` is due at `start + (c + k *
+/// connections) * interval_ns`, where `connections` is the total number of connections.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Pace {
+    pub(super) start: u64,
+    pub(super) interval_ns: f64,
+    pub(super) connections: u64,
+    /// Whether the rate applies only to each thread's first connection. This is true for the watch workload, where the
+    /// first connection writes and the others only react to watch events.
+    pub(super) is_of_first: bool,
+}
+
+impl Pace {
+    /// How many of a thread's connections send requests at the fixed rate.
+    fn paced(&self, connections: usize) -> usize {
+        if self.is_of_first { 1 } else { connections }
+    }
+
+    fn due(&self, connection: u32, made: u64) -> u64 {
+        self.start + ((u64::from(connection) + made * self.connections) as f64 * self.interval_ns) as u64
+    }
+}
+
+/// Why a connection ended.
+#[derive(Debug)]
+enum Lost {
+    /// A socket error.
+    Socket(std::io::Error),
+    /// The server closed the connection.
+    Closed,
+    /// The server violated the protocol.
+    Protocol(&'static str),
+}
+
+impl std::fmt::Display for Lost {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Socket(error) => write!(f, "{error}"),
+            Self::Closed => write!(f, "the server closed the connection"),
+            Self::Protocol(what) => write!(f, "{what}"),
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Worker {
+    /// When the run began.
+    base: Instant,
+    poller: Poller,
+    hosts: Arc<[SocketAddr]>,
+    tls: Option<Arc<Tls>>,
+    pub(super) connections: Vec<Connection>,
+    buffer: Vec<u8>,
+    /// `down` lists the connections that must be opened. `opening` counts the attempts in progress.
+    down: Vec<usize>,
+    opening: usize,
+    /// Whether new requests are still issued.
+    issuing: bool,
+    /// Whether opening connections is part of the workload.
+    churns: bool,
+    /// The position in the round-robin schedule of a fixed-rate run. The first value is the index of the connection
+    /// whose request is due next. The second is the number of completed rounds over all connections.
+    turn: (usize, u64),
+    /// The most recent time at which at least one connection was open.
+    open_at: u64,
+    /// When data was last received from a server.
+    heard_at: u64,
+}
+
+impl Worker {
+    /// Creates a worker with one connection for each entry of `numbers`. The connections are spread over `hosts`.
+    pub(super) fn new(
+        base: Instant,
+        hosts: &Arc<[SocketAddr]>,
+        tls: Option<&Arc<Tls>>,
+        numbers: impl Iterator<Item = u32>,
+        outstanding: usize,
+    ) -> std::io::Result<Self> {
+        let connections: Vec<_> =
+            numbers.map(|number| Connection::new(number, number as usize % hosts.len(), outstanding)).collect();
+        Ok(Self {
+            base,
+            poller: Poller::new()?,
+            hosts: Arc::clone(hosts),
+            tls: tls.cloned(),
+            down: Vec::new(),
+            connections,
+            buffer: vec![0; READ_LEN],
+            opening: 0,
+            issuing: false,
+            churns: false,
+            turn: (0, 0),
+            open_at: 0,
+            heard_at: 0,
+        })
+    }
+
+    /// Nanoseconds since the run began.
+    pub(super) fn clock(&self) -> u64 {
+        u64::try_from(self.base.elapsed().as_nanos()).unwrap_or(u64::MAX)
+    }
+
+    /// Runs the workload until all requests are sent and answered. Returns an error if the run was aborted.
+    pub(super) fn run<W: Work>(&mut self, work: &mut W, plan: &Plan<'_>, record: &mut Recorder) -> Result<(), String> {
+        wake_sharply();
+        let mut now = self.clock();
+        self.issuing = true;
+        (self.open_at, self.heard_at) = (now, now);
+        self.turn = (0, 0);
+        self.churns = W::CHURNS;
+        self.down.clear();
+        if !W::CHURNS {
+            let is_down = |at: &usize| matches!(self.connections[*at].state, State::Down { .. });
+            self.down.extend((0..self.connections.len()).rev().filter(is_down));
+        }
+        for connection in &mut self.connections {
+            (connection.owed, connection.made) = (0, 0);
+        }
+        self.begin(work, plan, record, now)?;
+        let mut due = Vec::new();
+        let mut tick = now + TICK;
+        let mut ending_since = None;
+        loop {
+            self.issuing = now < plan.until && !work.is_done() && !plan.stop.load(Ordering::Relaxed);
+            if !self.issuing {
+                let since = *ending_since.get_or_insert(now);
+                if !self.connections.iter().any(|connection| is_busy::<W>(connection, plan)) {
+                    break;
+                }
+                if now - since > PATIENCE && plan.until != u64::MAX {
+                    self.give_up(record);
+                    break;
+                }
+            }
+            let mut wake = tick;
+            if self.issuing {
+                wake = wake.min(plan.until);
+                if let Some(pace) = &plan.pace {
+                    wake = wake.min(self.due(pace));
+                }
+            }
+            let count = self
+                .poller
+                .wait(Duration::from_nanos(wake.saturating_sub(now)))
+                .map_err(|error| format!("cannot wait for sockets: {error}"))?;
+            now = self.clock();
+            record.turn(now);
+            if let Some(pace) = plan.pace.as_ref().filter(|_| self.issuing) {
+                self.collect_due(pace, now.min(plan.until - 1), &mut due);
+                for at in due.drain(..) {
+                    self.serve(at, work, plan, record, now)?;
+                }
+            }
+            for at in 0..count {
+                let ready = self.poller.ready(at);
+                self.react(ready, work, plan, record)?;
+            }
+            if now >= tick {
+                tick = now + TICK;
+                self.look_after(work, plan, record, now)?;
+            }
+        }
+        // Record the requests that were due but never sent. Skip this if the workload had no requests left to send.
+        if let Some(pace) = plan.pace.as_ref().filter(|_| !work.is_done()) {
+            self.count_never_made(work.op(), pace, plan.until.min(now), record);
+        }
+        Ok(())
+    }
+
+    /// Starts the first requests or connections.
+    fn begin<W: Work>(&mut self, work: &mut W, plan: &Plan<'_>, record: &mut Recorder, now: u64) -> Result<(), String> {
+        self.open_some(plan, record, now)?;
+        // Skip the connections that follow a fixed rate: they send only when a request is due.
+        let paced = plan.pace.as_ref().map_or(0, |pace| pace.paced(self.connections.len()));
+        for at in paced..self.connections.len() {
+            self.serve(at, work, plan, record, now)?;
+        }
+        Ok(())
+    }
+
+    /// When the next request is due.
+    fn due(&self, pace: &Pace) -> u64 {
+        let (at, round) = self.turn;
+        pace.due(self.connections[at].number, round)
+    }
+
+    /// Appends to the list `due` the index of each connection whose next request is scheduled for `now` or earlier. No
+    /// connection is added twice.
+    fn collect_due(&mut self, pace: &Pace, now: u64, due: &mut Vec<usize>) {
+        while self.due(pace) <= now {
+            let (at, round) = self.turn;
+            let connection = &mut self.connections[at];
+            connection.owed += 1;
+            // Add each connection only once. Connections become due in round-robin order, so none repeats until `due`
+            // contains them all.
+            if due.len() < pace.paced(self.connections.len()) {
+                due.push(at);
+            }
+            self.turn = if at + 1 == pace.paced(self.connections.len()) { (0, round + 1) } else { (at + 1, round) };
+        }
+    }
+
+    /// Adds to `record` the requests that were due but never sent.
+    fn count_never_made(&mut self, op: Op, pace: &Pace, end: u64, record: &mut Recorder) {
+        self.collect_due(pace, end.saturating_sub(1), &mut Vec::new());
+        for connection in &mut self.connections {
+            for made in connection.made..connection.made + connection.owed {
+                record.never_made(op, end.saturating_sub(pace.due(connection.number, made)));
+            }
+            connection.owed = 0;
+        }
+    }
+
+    /// Sends a connection's next requests. In a churn workload, which keeps opening and closing sessions, this method
+    /// also reopens the connection if it is closed.
+    fn serve<W: Work>(
+        &mut self,
+        at: usize,
+        work: &mut W,
+        plan: &Plan<'_>,
+        record: &mut Recorder,
+        now: u64,
+    ) -> Result<(), String> {
+        let connection = &mut self.connections[at];
+        if !W::CHURNS || connection.is_open() {
+            return self.fill(at, work, plan, record, now);
+        }
+        if !self.issuing || !matches!(connection.state, State::Down { retry_at } if retry_at <= now) {
+            return Ok(());
+        }
+        let since = match &plan.pace {
+            None => now,
+            Some(_) if connection.owed == 0 => return Ok(()),
+            Some(pace) => {
+                connection.owed -= 1;
+                connection.made += 1;
+                let since = pace.due(connection.number, connection.made - 1);
+                record.made_late(now.saturating_sub(since), now);
+                since
+            }
+        };
+        connection.forget_session();
+        work.begins(connection);
+        self.start(at, since, plan, record, now)
+    }
+
+    /// Queues as many new requests as the limits allow on the connection with index `at`. Writes these requests to the
+    /// socket.
+    fn fill<W: Work>(
+        &mut self,
+        at: usize,
+        work: &mut W,
+        plan: &Plan<'_>,
+        record: &mut Recorder,
+        mut now: u64,
+    ) -> Result<(), String> {
+        loop {
+            let connection = &mut self.connections[at];
+            if !connection.is_open() {
+                return Ok(());
+            }
+            let mut has_added = false;
+            while connection.has_room() {
+                match plan.pace.as_ref().filter(|pace| !W::CHURNS && at < pace.paced(usize::MAX)) {
+                    Some(pace) => {
+                        if connection.owed == 0 || !self.issuing {
+                            break;
+                        }
+                        let since = pace.due(connection.number, connection.made);
+                        if !work.next(connection, since) {
+                            break;
+                        }
+                        connection.owed -= 1;
+                        connection.made += 1;
+                        record.made_late(now.saturating_sub(since), now);
+                    }
+                    // The run is ending, so send no new requests. Workloads that repeatedly open and close sessions
+                    // (`CHURNS`) are an exception, because they must still finish their open sessions.
+                    None if !self.issuing && !W::CHURNS => break,
+                    None => {
+                        if !work.next(connection, now) {
+                            break;
+                        }
+                    }
+                }
+                has_added = true;
+            }
+            if !connection.has_output() {
+                return Ok(());
+            }
+            match connection.flush(now) {
+                Ok(bytes) => record.sent(bytes, now),
+                Err(error) => return self.lose(at, &Lost::Socket(error), work, plan, record),
+            }
+            if self.connections[at].has_output() || !has_added {
+                return Ok(());
+            }
+            if !self.connections[at].has_room() {
+                return Ok(());
+            }
+            now = self.clock();
+        }
+    }
+
+    /// Handles a connection whose socket the poller reports as ready.
+    fn react<W: Work>(
+        &mut self,
+        ready: Ready,
+        work: &mut W,
+        plan: &Plan<'_>,
+        record: &mut Recorder,
+    ) -> Result<(), String> {
+        let at = ready.token;
+        match self.connections[at].state {
+            State::Down { .. } => return Ok(()),
+            State::Connecting => {
+                if !ready.writable {
+                    return Ok(());
+                }
+                let connection = &mut self.connections[at];
+                let stream = connection.stream.as_ref().expect("a pending connection has a socket");
+                match stream.take_error() {
+                    Ok(None) => connection.ask_for_session(),
+                    Ok(Some(error)) | Err(error) => {
+                        self.opening -= 1;
+                        return self.refused(at, &error, plan, record);
+                    }
+                }
+                let now = self.clock();
+                return match self.connections[at].flush(now) {
+                    Ok(_) => Ok(()),
+                    Err(error) => self.lose(at, &Lost::Socket(error), work, plan, record),
+                };
+            }
+            State::Opening if ready.writable && self.connections[at].has_output() => {
+                let now = self.clock();
+                if let Err(error) = self.connections[at].flush(now) {
+                    return self.lose(at, &Lost::Socket(error), work, plan, record);
+                }
+            }
+            State::Opening | State::Open => {}
+        }
+        let mut now = None;
+        let mut is_first_waiting = false;
+        if ready.readable {
+            match self.receive(at, ready.ended, work, plan, record) {
+                Ok((read_at, is_waiting)) => (now, is_first_waiting) = (Some(read_at), is_waiting),
+                Err(lost) => return self.lose(at, &lost, work, plan, record),
+            }
+            // The connect request cannot be sent until the TLS handshake is complete. The read above may have completed
+            // the handshake, so try to send the request now.
+            let connection = &mut self.connections[at];
+            if connection.state == State::Opening
+                && connection.has_output()
+                && let Err(error) = connection.flush(now.unwrap_or_default())
+            {
+                return self.lose(at, &Lost::Socket(error), work, plan, record);
+            }
+        }
+        if now.is_none() && !(ready.writable && self.connections[at].has_output()) {
+            return Ok(());
+        }
+        let now = now.unwrap_or_else(|| self.clock());
+        self.serve(at, work, plan, record, now)?;
+        if is_first_waiting && at != 0 {
+            self.serve(0, work, plan, record, now)?;
+        }
+        if self.down.is_empty() { Ok(()) } else { self.open_some(plan, record, now) }
+    }
+
+    /// Reads and handles the available data. Returns the time of the read and a flag. If the flag is true, the caller
+    /// must let the thread's first connection start sending (`After::First`).
+    ///
+    /// The watch workload needs this flag. It writes on the first connection, and must not start writing until all
+    /// watches are set.
+    fn receive<W: Work>(
+        &mut self,
+        at: usize,
+        has_ended: bool,
+        work: &mut W,
+        plan: &Plan<'_>,
+        record: &mut Recorder,
+    ) -> Result<(u64, bool), Lost> {
+        let mut now = self.clock();
+        let mut is_first_waiting = false;
+        loop {
+            let connection = &mut self.connections[at];
+            let Some(stream) = &mut connection.stream else {
+                return Ok((now, is_first_waiting));
+            };
+            let len = match stream.read(&mut self.buffer) {
+                Ok(0) => return Err(Lost::Closed),
+                Ok(len) => len,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok((now, is_first_waiting)),
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                Err(error) => return Err(Lost::Socket(error)),
+            };
+            now = u64::try_from(self.base.elapsed().as_nanos()).unwrap_or(u64::MAX);
+            self.heard_at = now;
+            record.received(len, now);
+            let was_opening = connection.state == State::Opening;
+            let mut turn = Turn { connection, work, plan, record, now };
+            let end = if turn.connection.input.is_empty() {
+                turn.frames(&self.buffer[..len]).map(|(used, end)| {
+                    turn.connection.input.extend_from_slice(&self.buffer[used..len]);
+                    end
+                })
+            } else {
+                let mut input = std::mem::take(&mut turn.connection.input);
+                input.extend_from_slice(&self.buffer[..len]);
+                turn.frames(&input).map(|(used, end)| {
+                    input.drain(..used);
+                    turn.connection.input = input;
+                    end
+                })
+            };
+            if was_opening && connection.is_open() {
+                self.opening -= 1;
+                self.open_at = now;
+            }
+            match end? {
+                After::Ended => {
+                    connection.drop_stream(0);
+                    connection.forget_session();
+                    return Ok((now, is_first_waiting));
+                }
+                After::First => is_first_waiting = true,
+                After::Go => {}
+            }
+            // After a short read the socket has no more data, so stop reading. The exception is an EOF or error that
+            // the poller has reported (`has_ended`). One more read is needed to receive it.
+            if len < self.buffer.len() && !has_ended {
+                return Ok((now, is_first_waiting));
+            }
+        }
+    }
+
+    /// Starts a new attempt for each connection that is down and due for a retry. At most `OPENING_MAX` attempts run at
+    /// a time.
+    fn open_some(&mut self, plan: &Plan<'_>, record: &mut Recorder, now: u64) -> Result<(), String> {
+        while self.opening < OPENING_MAX {
+            let Some(at) = self.down.pop() else {
+                return Ok(());
+            };
+            if matches!(self.connections[at].state, State::Down { retry_at } if retry_at > now) {
+                // `self.down` is ordered by retry time. This connection is not due for a retry yet, so the remaining
+                // ones are not due either.
+                self.down.push(at);
+                return Ok(());
+            }
+            self.start(at, now, plan, record, now)?;
+        }
+        Ok(())
+    }
+
+    fn start(&mut self, at: usize, since: u64, plan: &Plan<'_>, record: &mut Recorder, now: u64) -> Result<(), String> {
+        let connection = &mut self.connections[at];
+        connection.open_since = since;
+        connection.written_at = now;
+        let begun = connect(self.hosts[connection.host]).and_then(|stream| {
+            self.poller.add(&stream, at)?;
+            Socket::new(stream, self.tls.as_deref(), connection.host)
+        });
+        match begun {
+            Ok(stream) => {
+                connection.stream = Some(stream);
+                connection.state = State::Connecting;
+                self.opening += 1;
+                Ok(())
+            }
+            Err(error) => self.refused(at, &error, plan, record),
+        }
+    }
+
+    /// Handles a failed connection attempt.
+    fn refused(
+        &mut self,
+        at: usize,
+        error: &std::io::Error,
+        plan: &Plan<'_>,
+        record: &mut Recorder,
+    ) -> Result<(), String> {
+        let address = self.hosts[self.connections[at].host];
+        record.refused(&format!("{address}: {error}"));
+        self.put_down(at);
+        if plan.strict { Err(format!("cannot connect to {address}: {error}")) } else { Ok(()) }
+    }
+
+    /// Handles an unexpected connection loss.
+    fn lose<W: Work>(
+        &mut self,
+        at: usize,
+        lost: &Lost,
+        work: &mut W,
+        plan: &Plan<'_>,
+        record: &mut Recorder,
+    ) -> Result<(), String> {
+        work.lost(&mut self.connections[at]);
+        let connection = &self.connections[at];
+        let address = self.hosts[connection.host];
+        if !connection.is_open() {
+            self.opening -= 1;
+        }
+        if let Lost::Protocol(what) = lost {
+            record.wrong(Op::Connect, what);
+        }
+        let requests = self.put_down(at);
+        record.lost(&format!("{address}: {lost}"), requests);
+        if plan.strict { Err(format!("lost connection to {address}: {lost}")) } else { Ok(()) }
+    }
+
+    /// Closes the connection and schedules a retry with the next host. Returns the number of lost requests.
+    fn put_down(&mut self, at: usize) -> u64 {
+        let retry_at = self.clock() + RETRY;
+        let connection = &mut self.connections[at];
+        connection.host = (connection.host + 1) % self.hosts.len();
+        if !self.churns {
+            self.down.insert(0, at);
+        }
+        connection.drop_stream(retry_at)
+    }
+
+    /// Does the periodic work: reopens connections, pings idle ones and detects timeouts.
+    fn look_after<W: Work>(
+        &mut self,
+        work: &mut W,
+        plan: &Plan<'_>,
+        record: &mut Recorder,
+        now: u64,
+    ) -> Result<(), String> {
+        self.open_some(plan, record, now)?;
+        if plan.strict && now.saturating_sub(self.heard_at) > 2 * PATIENCE {
+            return Err("no server has answered for 60 s".to_owned());
+        }
+        for at in 0..self.connections.len() {
+            let connection = &mut self.connections[at];
+            let quiet = now.saturating_sub(connection.written_at);
+            match connection.state {
+                State::Open => {
+                    self.open_at = now;
+                    if quiet > u64::from(connection.timeout_ms) * 1_000_000 / 3 {
+                        connection.ping();
+                        self.fill(at, work, plan, record, now)?;
+                    }
+                }
+                State::Connecting | State::Opening if quiet > OPEN_MAX => {
+                    self.opening -= 1;
+                    let error = std::io::Error::new(ErrorKind::TimedOut, "no session within 20 s");
+                    self.refused(at, &error, plan, record)?;
+                }
+                State::Connecting | State::Opening => {}
+                State::Down { .. } if W::CHURNS => self.serve(at, work, plan, record, now)?,
+                State::Down { .. } => {}
+            }
+        }
+        if now.saturating_sub(self.open_at) > PATIENCE {
+            return Err("no server has opened a session for 30 s".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Closes the connections that are still waiting, and counts their requests as unanswered.
+    fn give_up(&mut self, record: &mut Recorder) {
+        for connection in &mut self.connections {
+            let was_opening = matches!(connection.state, State::Connecting | State::Opening);
+            if connection.outstanding() > 0 || was_opening {
+                self.opening -= usize::from(was_opening);
+                record.faults.unanswered += connection.drop_stream(0).max(1);
+            }
+        }
+    }
+}
+
+/// Whether the run must still wait for this connection.
+fn is_busy<W: Work>(connection: &Connection, plan: &Plan<'_>) -> bool {
+    match connection.state {
+        State::Open => connection.outstanding() > 0 || W::CHURNS,
+        State::Connecting | State::Opening => W::CHURNS || plan.strict,
+        State::Down { .. } => plan.strict && !W::CHURNS,
+    }
+}
+
+/// The state needed to process the bytes that one socket read returned.
+struct Turn<'a, 'p, W> {
+    connection: &'a mut Connection,
+    work: &'a mut W,
+    plan: &'a Plan<'p>,
+    record: &'a mut Recorder,
+    now: u64,
+}
+
+impl<W: Work> Turn<'_, '_, W> {
+    /// Handles all complete frames. Returns the number of bytes consumed and the next action.
+    fn frames(&mut self, bytes: &[u8]) -> Result<(usize, After), Lost> {
+        let mut at = 0;
+        let mut after = After::Go;
+        while let Some(frame) = first_frame(&bytes[at..]).map_err(Lost::Protocol)? {
+            at += 4 + frame.len();
+            if self.connection.state == State::Opening {
+                self.session(frame)?;
+                continue;
+            }
+            match self.frame(frame)? {
+                After::Go => {}
+                After::First => after = After::First,
+                After::Ended => return Ok((at, After::Ended)),
+            }
+        }
+        Ok((at, after))
+    }
+
+    /// Handles the connect response.
+    fn session(&mut self, frame: &[u8]) -> Result<(), Lost> {
+        if !self.connection.session_granted(frame).map_err(Lost::Protocol)? {
+            self.record.faults.sessions_lost += 1;
+            // The session has expired, so the server will close this connection. Reconnecting opens a new session.
+            return Ok(());
+        }
+        if W::CHURNS {
+            let slot = Slot { since: self.connection.open_since, key: 0, op: Op::Connect };
+            self.good(slot);
+        }
+        Ok(())
+    }
+
+    fn frame(&mut self, frame: &[u8]) -> Result<After, Lost> {
+        let Some((header, body)) = frame.split_first_chunk::<16>() else {
+            return Err(Lost::Protocol("truncated response header"));
+        };
+        let [x0, x1, x2, x3, z0, z1, z2, z3, z4, z5, z6, z7, e0, e1, e2, e3] = *header;
+        let xid = i32::from_be_bytes([x0, x1, x2, x3]);
+        match xid {
+            -1 => {
+                if let Err(what) = self.work.event(self.connection, body, self.now, self.record) {
+                    self.record.wrong(Op::Event, what);
+                }
+                return Ok(After::Go);
+            }
+            -2 => return Ok(After::Go),
+            _ => {}
+        }
+        let slot = self.connection.answer(xid).ok_or(Lost::Protocol("response out of order"))?;
+        let zxid = i64::from_be_bytes([z0, z1, z2, z3, z4, z5, z6, z7]);
+        let error = i32::from_be_bytes([e0, e1, e2, e3]);
+        if error != 0 {
+            if !self.work.excuses(slot.op, error) {
+                self.record.error(error);
+            }
+        } else if zxid < self.connection.zxid_seen {
+            self.record.wrong(slot.op, "zxid is older than that of the previous response");
+        } else {
+            self.connection.zxid_seen = zxid;
+            match self.work.check(self.connection, slot, zxid, body) {
+                Ok(()) => self.good(slot),
+                Err(what) => self.record.wrong(slot.op, what),
+            }
+        }
+        Ok(self.work.answered(self.connection, slot, self.now, self.record))
+    }
+
+    fn good(&mut self, slot: Slot) {
+        if self.now < self.plan.until {
+            self.record.answer(slot, self.now);
+        } else if self.plan.pace.is_some() {
+            self.record.answer_behind_the_end(slot, self.now);
+        }
+    }
+}

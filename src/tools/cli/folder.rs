@@ -1,0 +1,167 @@
+//! Finds the files for the `log` and `snapshot` subcommands.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use zoo_core::ids::Zxid;
+use zoo_core::storage::StorageError;
+use zoo_core::storage::apache;
+use zoo_core::storage::disk::Disk;
+use zoo_core::storage::dump::{self, LogItem, SnapshotItem};
+use zoo_core::storage::log::format::segment_name;
+use zoo_core::storage::snapshot::snapshot_name;
+
+use crate::config::{self, APACHE_FOLDER};
+
+/// A file of the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum LogFile {
+    /// A segment in this server's format.
+    Own(u64),
+    /// A log file in Apache's format.
+    Apache(String),
+}
+
+impl LogFile {
+    pub(super) fn name(&self) -> String {
+        match self {
+            Self::Own(sequence) => segment_name(*sequence),
+            Self::Apache(name) => name.clone(),
+        }
+    }
+
+    /// Reads the log file and passes each item in it to `show`. Returns whether the file is intact.
+    pub(super) fn scan(&self, disk: &mut dyn Disk, show: &mut dyn FnMut(LogItem<'_>)) -> Result<bool, StorageError> {
+        match self {
+            Self::Own(sequence) => dump::log_segment(disk, *sequence, show),
+            Self::Apache(name) => apache::dump::log(disk, name, show),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum SnapshotFile {
+    /// In this server's format.
+    Own(Zxid),
+    /// A snapshot in Apache's format, with its zxid and file name.
+    Apache(Zxid, String),
+}
+
+impl SnapshotFile {
+    pub(super) fn name(&self) -> String {
+        match self {
+            Self::Own(zxid) => snapshot_name(*zxid),
+            Self::Apache(_, name) => name.clone(),
+        }
+    }
+
+    /// Reads the snapshot and passes each decoded item to `show`. Returns whether the file is intact.
+    pub(super) fn scan(
+        &self,
+        disk: &mut dyn Disk,
+        show: &mut dyn FnMut(SnapshotItem<'_>),
+    ) -> Result<bool, StorageError> {
+        match self {
+            Self::Own(zxid) => dump::snapshot(disk, *zxid, show),
+            Self::Apache(zxid, name) => apache::dump::snapshot(disk, (*zxid, name), show),
+        }
+    }
+}
+
+/// The folder or file to inspect.
+pub(super) struct Target {
+    pub(super) folder: PathBuf,
+    /// The single file to inspect, or `None` to inspect all logs or snapshots in the folder.
+    pub(super) file: Option<String>,
+}
+
+impl Target {
+    /// Resolves the path from the command line. It may name a log or snapshot file, a folder of such files, or a
+    /// `dataDir` that contains `zoo-1` or `version-2`.
+    pub(super) fn new(path: &Path) -> Result<Self, String> {
+        let failed = |error: io::Error| format!("{}: {error}", path.display());
+        if fs::metadata(path).map_err(failed)?.is_file() {
+            let parent =
+                path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
+            let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+            return Ok(Self { folder: parent.to_owned(), file: Some(name) });
+        }
+        // Use this server's subfolder (`zoo-1`) if it has data, and otherwise try Apache's (`version-2`). A subfolder
+        // can exist without data, because a failed start may leave an empty one behind.
+        let inner = [config::folder(path), path.join(APACHE_FOLDER)].into_iter().find(|inner| has_data(inner));
+        Ok(Self { folder: inner.unwrap_or_else(|| path.to_owned()), file: None })
+    }
+
+    /// The log files to inspect, oldest first.
+    pub(super) fn logs(&self, disk: &mut dyn Disk) -> Result<Vec<LogFile>, String> {
+        let own = dump::segments(disk).map_err(|error| error.to_string())?;
+        let mut all: Vec<_> = own.into_iter().map(LogFile::Own).collect();
+        let others = apache::folder::logs(disk).map_err(|error| error.to_string())?;
+        add_others(&mut all, others.into_iter().map(|(_, name)| LogFile::Apache(name)), LogFile::name);
+        self.chosen(all, LogFile::name, "log")
+    }
+
+    /// The snapshots to inspect, oldest first.
+    pub(super) fn snapshots(&self, disk: &mut dyn Disk) -> Result<Vec<SnapshotFile>, String> {
+        let own = dump::snapshots(disk).map_err(|error| error.to_string())?;
+        let mut all: Vec<_> = own.into_iter().map(SnapshotFile::Own).collect();
+        let others = apache::folder::snapshots(disk).map_err(|error| error.to_string())?;
+        let others = others.into_iter().map(|(zxid, name)| SnapshotFile::Apache(zxid, name));
+        add_others(&mut all, others, SnapshotFile::name);
+        self.chosen(all, SnapshotFile::name, "snapshot")
+    }
+
+    fn chosen<T>(&self, mut all: Vec<T>, name: impl Fn(&T) -> String, what: &str) -> Result<Vec<T>, String> {
+        if let Some(file) = &self.file {
+            all.retain(|one| name(one) == *file);
+        }
+        if all.is_empty() {
+            let file = self.file.as_ref().map(|file| format!("/{file}")).unwrap_or_default();
+            return Err(format!("{}{file}: no {what}", self.folder.display()));
+        }
+        Ok(all)
+    }
+}
+
+/// Whether a folder has snapshots or a log.
+fn has_data(folder: &Path) -> bool {
+    let names = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.file_name());
+    let mut names = names.map(|name| name.to_string_lossy().into_owned());
+    names.any(|name| name.starts_with("log.") || name.starts_with("snapshot."))
+}
+
+/// Appends Apache's files (`others`) to the list of our files (`all`), and skips those that are already listed. A file
+/// is in both lists only if its name fits both formats. That is rare: Apache writes the hexadecimal zxid without
+/// leading zeros, whereas our names always have 16 digits.
+fn add_others<T>(all: &mut Vec<T>, others: impl Iterator<Item = T>, name: impl Fn(&T) -> String) {
+    let own: Vec<_> = all.iter().map(&name).collect();
+    all.extend(others.filter(|other| !own.contains(&name(other))));
+}
+
+#[cfg(test)]
+mod tests {
+    use zoo_runtime::rt::read_only::ReadOnlyFolder;
+
+    use super::*;
+
+    #[test]
+    fn targets() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let inner = dir.path().join("zoo-1");
+        fs::create_dir(&inner).expect("made");
+        fs::write(inner.join("log.0000000000000001"), "x").expect("written");
+        let by_data_dir = Target::new(dir.path()).expect("a folder");
+        assert_eq!((by_data_dir.folder.as_path(), by_data_dir.file), (inner.as_path(), None));
+        let by_file = Target::new(&inner.join("log.0000000000000001")).expect("a file");
+        assert_eq!(
+            (by_file.folder.as_path(), by_file.file.as_deref()),
+            (inner.as_path(), Some("log.0000000000000001"))
+        );
+        let mut disk = ReadOnlyFolder::new(&inner);
+        let target = Target { folder: inner.clone(), file: None };
+        assert_eq!(target.logs(&mut disk), Ok(vec![LogFile::Own(1)]));
+        assert!(target.snapshots(&mut disk).unwrap_err().ends_with("zoo-1: no snapshot"));
+        assert!(Target::new(&dir.path().join("nothing")).is_err());
+    }
+}

@@ -1,0 +1,218 @@
+//! Structured logging to standard error, quiet unless something is wrong.
+//!
+//! A dedicated thread writes the lines, so that no executor blocks on a slow reader such as a stalled pipe or a paused
+//! terminal. Up to [`WAITING_BYTES_MAX`] are buffered. Further lines are dropped, and their number is logged when the
+//! buffer drains.
+
+use std::fmt::Display;
+use std::io::{self, Write};
+use std::mem;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use serde_json::{Map, Value};
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
+use zoo_runtime::admin::iso_time;
+use zoo_runtime::rt::clock;
+
+use super::args::{LogArgs, LogFormat};
+use super::log_limit::LogLimit;
+
+/// Maximum size of buffered output.
+const WAITING_BYTES_MAX: usize = 256 << 10;
+
+/// The longest time that the program waits at exit for buffered log output to be written.
+const FLUSH_MAX: Duration = Duration::from_millis(200);
+
+/// Starts logging. If `--log-level` is invalid, the error message quotes its value.
+pub(super) fn start(args: &LogArgs) -> Result<(), String> {
+    check_targets(&args.log_level)?;
+    let filter = EnvFilter::builder()
+        .parse(&args.log_level)
+        .map_err(|error| format!("--log-level {}: {error}; expected a level, or TARGET=LEVEL,...", args.log_level))?;
+    let no_thread = |error| format!("cannot start a thread: {error}");
+    thread::Builder::new().name("zoo-stderr".to_owned()).spawn(|| WAITING.write_on()).map_err(no_thread)?;
+    let limit = LogLimit::start().map_err(no_thread)?;
+    let _ = LIMIT.set(limit.clone());
+    WAITING.lock().has_writer = true;
+    IS_JSON.store(args.log_format == LogFormat::Json, Ordering::Relaxed);
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| Line).log_internal_errors(false);
+    let started = match args.log_format {
+        LogFormat::Text => builder.with_ansi(false).finish().with(limit).try_init(),
+        LogFormat::Json => builder.json().flatten_event(true).finish().with(limit).try_init(),
+    };
+    started.map_err(|error| error.to_string())
+}
+
+/// Rejects a log filter that contains an unknown target. The parser would accept a mistyped level as a target and
+/// enable only that target, which would turn off all logging.
+fn check_targets(filter: &str) -> Result<(), String> {
+    const TARGETS: [&str; 6] = ["server", "ensemble", "storage", "import", "client", "http"];
+    let is_known = |name: &&str| TARGETS.contains(name) || name.parse::<LevelFilter>().is_ok();
+    match filter.split(',').filter_map(|part| part.split('=').next()).find(|name| !is_known(name)) {
+        Some(name) => Err(format!(
+            "--log-level {filter}: {name:?} is not a level (off, error, warn, info, debug, trace) or a target ({})",
+            TARGETS.join(", ")
+        )),
+        None => Ok(()),
+    }
+}
+
+/// The rate limiter, once logging has started.
+static LIMIT: OnceLock<LogLimit> = OnceLock::new();
+
+/// Whether all output of a server is JSON (`--log-format json`).
+static IS_JSON: AtomicBool = AtomicBool::new(false);
+
+/// Whether all output of the server is JSON, with one object per line.
+pub(super) fn is_json() -> bool {
+    IS_JSON.load(Ordering::Relaxed)
+}
+
+/// Formats a JSON line with the standard log fields and additional `fields`.
+pub(super) fn json_line(level: &str, message: &str, fields: &[(&str, String)]) -> String {
+    let time = iso_time(clock::wall());
+    let first = [("timestamp", time.as_str()), ("level", level), ("message", message), ("target", "server")];
+    let fields = fields.iter().map(|(name, value)| (*name, value.as_str()));
+    let line: Map<_, _> =
+        first.into_iter().chain(fields).map(|(name, value)| (name.to_owned(), value.into())).collect();
+    format!("{}\n", Value::Object(line))
+}
+
+/// Writes to standard error, after all earlier log lines. If the pipe is closed or the disk is full, the text is
+/// dropped; `eprintln!` would panic.
+pub(super) fn complain(text: impl Display) {
+    complain_with(text, &[]);
+}
+
+/// Like [`complain()`], but adds `fields` to the line if the output is JSON.
+pub(super) fn complain_with(text: impl Display, fields: &[(&str, String)]) {
+    let line = if is_json() {
+        let text = text.to_string();
+        let message = text.trim();
+        json_line("ERROR", message.strip_prefix("zoo-server: ").unwrap_or(message), fields)
+    } else {
+        format!("{text}\n")
+    };
+    WAITING.push(line.as_bytes());
+}
+
+/// Logs the number of lines that the rate limit has suppressed. Then waits, for a limited time, until all output is
+/// written.
+pub(super) fn flush() {
+    if let Some(limit) = LIMIT.get() {
+        limit.log_summaries();
+    }
+    let waiting = WAITING.lock();
+    let is_busy = |waiting: &mut Waiting| waiting.is_writing || !waiting.bytes.is_empty();
+    let _ = WAITING.changed.wait_timeout_while(waiting, FLUSH_MAX, is_busy);
+}
+
+/// Output that the writer thread has not written yet.
+static WAITING: Shared = Shared {
+    waiting: Mutex::new(Waiting { bytes: Vec::new(), dropped: 0, is_writing: false, has_writer: false }),
+    changed: Condvar::new(),
+};
+
+struct Shared {
+    waiting: Mutex<Waiting>,
+    changed: Condvar,
+}
+
+struct Waiting {
+    bytes: Vec<u8>,
+    /// Lines dropped because the buffer was full.
+    dropped: u64,
+    /// Whether the writer thread is still writing bytes that it took from the queue.
+    is_writing: bool,
+    /// Whether the writer thread has been started.
+    has_writer: bool,
+}
+
+impl Shared {
+    /// Locks the queue of waiting log lines. Callers hold the lock only long enough to copy a line.
+    fn lock(&self) -> MutexGuard<'_, Waiting> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn push(&self, line: &[u8]) {
+        let mut waiting = self.lock();
+        if !waiting.has_writer {
+            let _ = io::stderr().write_all(line);
+        } else if waiting.bytes.len() + line.len() > WAITING_BYTES_MAX {
+            waiting.dropped += 1;
+        } else {
+            waiting.bytes.extend_from_slice(line);
+            self.changed.notify_all();
+        }
+    }
+
+    /// The loop of the writer thread. Lines that cannot be written (closed pipe, full disk) are lost.
+    fn write_on(&self) {
+        let mut bytes = Vec::new();
+        loop {
+            let mut waiting = self.lock();
+            waiting.is_writing = false;
+            self.changed.notify_all();
+            let idle = |waiting: &mut Waiting| waiting.bytes.is_empty() && waiting.dropped == 0;
+            waiting = self.changed.wait_while(waiting, idle).unwrap_or_else(PoisonError::into_inner);
+            waiting.is_writing = true;
+            mem::swap(&mut bytes, &mut waiting.bytes);
+            let dropped = mem::take(&mut waiting.dropped);
+            drop(waiting);
+            let _ = io::stderr().write_all(&bytes);
+            bytes.clear();
+            if dropped > 0 {
+                tracing::warn!(
+                    target: "server",
+                    dropped,
+                    "log lines were dropped because stderr is blocked or too slow; check the log collector or disk"
+                );
+            }
+        }
+    }
+}
+
+/// The writer for the tracing subscriber. Each `write` call carries one complete line.
+struct Line;
+
+impl Write for Line {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        WAITING.push(line);
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Writes to standard output. Errors are ignored, because a closed output must not stop the server.
+pub(super) fn say(text: &str) {
+    let mut out = io::stdout().lock();
+    let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// This test takes the log targets from the monitoring guide. `tests/layers.rs` checks that the guide lists every
+    /// target that the code uses.
+    #[test]
+    fn every_target_of_the_guide_is_accepted() {
+        let (_, table) =
+            include_str!("../../guide/monitoring.md").split_once("| Target | Subject |").expect("the table");
+        let targets: Vec<_> = table.lines().skip(2).map_while(|row| row.split('`').nth(1)).collect();
+        assert!(targets.contains(&"server"), "{targets:?}");
+        for target in targets {
+            assert_eq!(check_targets(&format!("warn,{target}=debug")), Ok(()));
+        }
+        assert!(check_targets("warn,storag=debug").is_err());
+    }
+}

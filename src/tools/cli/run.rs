@@ -1,0 +1,307 @@
+//! `zoo-server run`: server startup and shutdown.
+
+use std::backtrace::Backtrace;
+use std::process::ExitCode;
+use std::sync::{Arc, OnceLock};
+use std::thread;
+
+use zoo_core::storage::apache::restore::Outcome;
+use zoo_runtime::admin::version::VERSION;
+use zoo_runtime::rt::signal::{self, Signal};
+use zoo_runtime::rt::{limits, process};
+use zoo_runtime::server::audit::AuditLog;
+use zoo_runtime::server::node::Server;
+use zoo_runtime::server::options::Options;
+use zoo_runtime::server::restore::{self, Staging};
+
+use super::args::RunArgs;
+use super::configure::{has_ipv6, load, log_notices, server_options};
+use super::failure::Failure;
+use super::logging::{self, complain, say};
+use super::summary::{banner, check_text, folders, http_urls, json_banner};
+use super::supervisor::{RestoreResult, Supervisor};
+use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED, advice, takeover};
+use crate::config::{self, Config};
+use crate::http::HttpServer;
+
+/// Runs the server until it is stopped or fails.
+pub(super) fn run(args: &RunArgs) -> ExitCode {
+    end_with_any_panic();
+    let signaled = Arc::new(OnceLock::new());
+    let _watch = match watch_signals(signaled.clone()) {
+        Ok(watch) => watch,
+        Err(error) => {
+            complain(format_args!("zoo-server: cannot install signal handlers: {error}"));
+            return ExitCode::from(EXIT_FAILED);
+        }
+    };
+    match start(args)
+        .and_then(|started| started.map_or(Ok(ExitCode::SUCCESS), |started| serve(started, args, &signaled)))
+    {
+        Ok(code) => code,
+        Err(failure) => {
+            failure.complain();
+            ExitCode::from(failure.code)
+        }
+    }
+}
+
+/// Makes a panic on any thread exit the process. Otherwise a server that has lost a shard thread would accept
+/// connections and never respond. Exiting loses no acknowledged writes, because they are already on disk.
+fn end_with_any_panic() {
+    std::panic::set_hook(Box::new(move |panic| {
+        let thread = thread::current();
+        complain(format_args!(
+            "\nthread '{}' {panic}\n{}\nzoo-server: internal error, please report this bug; acknowledged \
+             writes are recovered on restart",
+            thread.name().unwrap_or("<unnamed>"),
+            Backtrace::capture()
+        ));
+        logging::flush();
+        std::process::exit(i32::from(EXIT_FAILED));
+    }));
+}
+
+/// A running server, its HTTP interfaces and its startup message.
+struct Started {
+    server: Server,
+    http: Option<HttpServer>,
+    audit: Option<AuditLog>,
+    banner: String,
+    config: Config,
+    staging: Staging,
+}
+
+fn configuration(args: &RunArgs) -> Result<Config, Failure> {
+    let source = args.source().map_err(|problem| Failure::new(EXIT_CONFIG, problem, None, None))?;
+    Ok(load(&source, &args.settings)?)
+}
+
+/// Starts the server. With `--check`, returns `None` without starting it.
+fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
+    let config = configuration(args)?;
+    log_notices(&config);
+    if args.check {
+        check_keys(&config, args.allow_unknown_keys)?;
+        say(&format!("{}\n", check_text(&config)));
+        return Ok(None);
+    }
+    let audit = config.audit.as_ref().map(open_audit_log).transpose()?;
+    let address_space = limits::address_space().map_or(u64::MAX, |limit| limit.soft);
+    check_address_space(address_space)?;
+    process::limit_arenas(address_space);
+    warn_of_exposed_ports(&config);
+    let mut http_options = config.http_options(has_ipv6());
+    http_options.commands.audit = audit.as_ref().map(AuditLog::queue);
+    // Start HTTP first, so that health checks get an answer during an import or the recovery.
+    let http = HttpServer::start(http_options).map_err(|error| advice::http_failed(&error))?;
+    let storage = &config.storage;
+    config::prepare(&storage.data_dir, &storage.data_log_dir, storage.autocreate)?;
+    takeover::finish_setting_aside(&config)?;
+    let is_marked = config::take_initialize(&storage.data_dir)?;
+    let has_lost_log = config::check_log(&storage.data_dir, &storage.data_log_dir, is_marked)?;
+    let mut options = server_options(&config)?;
+    // `check_log` must run before `before_start`, because it stops the startup if this server's log is missing. Without
+    // that log, Apache's data would look newer than this server's, and `before_start` would import it.
+    takeover::before_start(&config, &options)?;
+    finish_restore(&config, &options)?;
+    let staging = Staging::of(&options);
+    if let Some(quorum) = &config.quorum {
+        config::check_voter(&storage.data_dir, &storage.data_log_dir, is_marked, quorum.db_autocreate)?;
+    }
+    config::back_up(&config);
+    if let Some(ensemble) = &mut options.ensemble {
+        ensemble.replica.is_new = is_marked && !has_lost_log;
+    }
+    options.audit = audit.as_ref().map(AuditLog::queue);
+    let server = Server::start(options).map_err(|error| advice::start_failed(&error, &config))?;
+    audit.iter().for_each(AuditLog::record_start);
+    config::expect_log(&storage.data_dir, &storage.data_log_dir);
+    restore::discard_upload(&staging);
+    let (address, secure) = (server.address(), server.secure_address());
+    tracing::info!(
+        target: "server",
+        %address, secure = secure.map(tracing::field::display), data = %folders(&config), version = VERSION, "server started"
+    );
+    let urls = http.as_ref().map(http_urls).unwrap_or_default();
+    let banner = if logging::is_json() {
+        json_banner(&config, address, secure, &urls)
+    } else {
+        banner(&config, address, secure, server.is_direct(), &urls)
+    };
+    Ok(Some(Started { server, http, audit, banner, config, staging }))
+}
+
+/// Installs the snapshot that the admin command `restore` has staged, if there is one.
+fn finish_restore(config: &Config, options: &Options) -> Result<Option<Outcome>, Failure> {
+    let outcome = restore::finish(options).map_err(|error| {
+        let advice =
+            "remove the cause and start again; the file restore.staged.* must stay until the restore is complete";
+        let problem = format!("cannot complete the restore: {error}");
+        Failure::new(EXIT_DATA, problem, Some(&config.storage.data_dir.display()), Some(advice))
+    })?;
+    match &outcome {
+        Some(Outcome::Installed(zxid)) => {
+            tracing::warn!(target: "server", %zxid, "restored snapshot; the old files are kept as *.replaced");
+        }
+        Some(Outcome::NoRoom(error)) => {
+            tracing::error!(target: "server", %error, "not enough disk space to restore the snapshot, keeping the old data");
+        }
+        None => {}
+    }
+    Ok(outcome)
+}
+
+/// Starts a new server with the restored data. Also returns the outcome of the restore, for the response to the admin
+/// command.
+fn restart(
+    config: &mut Config,
+    args: &RunArgs,
+    http: &HttpServer,
+    audit: Option<&AuditLog>,
+) -> Result<(Server, RestoreResult), Failure> {
+    http.detach();
+    if config.tree.reconfig_enabled {
+        // Reload the configuration, because a reconfiguration may have changed the members since startup.
+        *config = configuration(args)?;
+    }
+    let options = Options { audit: audit.map(AuditLog::queue), ..server_options(config)? };
+    let result = match finish_restore(config, &options)? {
+        Some(Outcome::Installed(zxid)) => Ok(zxid),
+        Some(Outcome::NoRoom(error)) => Err(format!("Restore failed, the data is unchanged: {error}")),
+        None => Err("Restore failed, the data is unchanged: the staged file was removed".to_owned()),
+    };
+    let server = Server::start(options).map_err(|error| advice::start_failed(&error, config))?;
+    http.attach(server.inspector());
+    Ok((server, result))
+}
+
+fn open_audit_log(config: &config::AuditConfig) -> Result<AuditLog, Failure> {
+    AuditLog::open(&config.options(logging::is_json())).map_err(|error| {
+        let problem = format!("cannot open the audit log {}: {error}", config.destination);
+        let advice =
+            "set log.dir or auditlog.file to a place that the server may write, or set zoo.audit.output=stdout";
+        Failure::new(EXIT_FAILED, problem, None, Some(advice))
+    })
+}
+
+/// The smallest address space limit (`ulimit -v`) that the server accepts, in bytes. The limit also counts memory that
+/// threads reserve but never use. With a lower limit, the server would fail at startup or on its first connections.
+const ADDRESS_SPACE_MIN: u64 = 512 << 20;
+
+fn check_address_space(limit: u64) -> Result<(), Failure> {
+    if limit >= ADDRESS_SPACE_MIN {
+        return Ok(());
+    }
+    let (limit, least) = (limit >> 20, ADDRESS_SPACE_MIN >> 20);
+    let problem =
+        format!("the address space is limited to {limit} MiB (ulimit -v), but the server needs at least {least} MiB");
+    let advice = "raise that limit; to limit the memory in use, set MemoryMax in the systemd unit";
+    Err(Failure::new(EXIT_FAILED, problem, None, Some(advice)))
+}
+
+/// Warns if other machines can reach the quorum or election port, because servers do not authenticate each other yet.
+fn warn_of_exposed_ports(config: &Config) {
+    let ports = config.quorum.as_ref().map(config::QuorumConfig::exposed_ports).unwrap_or_default();
+    if !ports.is_empty() {
+        tracing::warn!(
+            target: "server",
+            ?ports,
+            "the quorum and election ports have no authentication. Anyone who reaches them can read and change all \
+             data, so protect them with a firewall"
+        );
+    }
+}
+
+/// Rejects unknown configuration keys, because most of them are misspellings. Does nothing if `are_unknown_allowed` is
+/// set.
+fn check_keys(config: &Config, are_unknown_allowed: bool) -> Result<(), Failure> {
+    let unknown = config.notices.unknown_keys();
+    if unknown.is_empty() || are_unknown_allowed {
+        return Ok(());
+    }
+    let advice = "correct or remove them, or accept them with --allow-unknown-keys";
+    Err(Failure::new(EXIT_FAILED, format!("unknown keys: {}", unknown.join(", ")), None, Some(advice)))
+}
+
+/// The first signal starts a clean shutdown. A second signal ends the process immediately, unless it is SIGHUP, which a
+/// closing terminal can send twice.
+///
+/// During an import or recovery, the first signal ends the process at once. Both operations are crash-safe. The
+/// signal's default action would not be enough: in a container the server may be PID 1, which ignores signals that have
+/// no handler.
+fn watch_signals(supervisor: Arc<OnceLock<Arc<Supervisor>>>) -> std::io::Result<signal::Watch> {
+    let exit = |code: u8| {
+        // Only the log lines need flushing: acknowledged writes are already on disk.
+        logging::flush();
+        std::process::exit(code.into())
+    };
+    let mut is_stopping = false;
+    signal::watch(move |signal| {
+        if !std::mem::replace(&mut is_stopping, true) {
+            tracing::info!(target: "server", ?signal, "shutting down");
+            supervisor.get().map_or_else(|| exit(0), |supervisor| supervisor.shut_down());
+        } else if signal != Signal::HangUp {
+            exit(EXIT_FAILED);
+        }
+    })
+}
+
+/// Prints the banner and waits until the server stops. Also creates the supervisor and stores it in `signaled`, so that
+/// the signal thread can use it to shut the server down.
+fn serve(started: Started, args: &RunArgs, signaled: &OnceLock<Arc<Supervisor>>) -> Result<ExitCode, Failure> {
+    let Started { mut server, audit, http, banner, mut config, staging } = started;
+    let supervisor = Arc::new(Supervisor::new(staging));
+    supervisor.supervise(&server);
+    signaled.get_or_init(|| supervisor.clone());
+    if let Some(http) = &http {
+        // Call `attach` last, because it makes the server report that it is ready. Signal handling and the `restore`
+        // command must already work at that point.
+        http.restore_through(supervisor.clone());
+        http.attach(server.inspector());
+    }
+    say(&banner);
+    loop {
+        if let Err(error) = server.wait() {
+            complain(format_args!("zoo-server: {error}"));
+            return Ok(ExitCode::from(EXIT_FAILED));
+        }
+        let Some((reply, http)) = supervisor.take_restore().zip(http.as_ref()) else { return Ok(ExitCode::SUCCESS) };
+        let result;
+        (server, result) = restart(&mut config, args, http, audit.as_ref())?;
+        supervisor.supervise(&server);
+        // The send fails only if the HTTP thread has stopped.
+        let _ = reply.send(result);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{ConfigError, Machine, Source};
+
+    fn config(settings: &[(&str, &str)]) -> Result<Config, ConfigError> {
+        let settings: Vec<_> = settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        config::load(&Source::Default, &settings, &Machine::with_cores([0, 1, 2]))
+    }
+
+    #[test]
+    fn errors_include_cause_location_and_advice() {
+        let failure = Failure::from(config(&[("tickTime", "x")]).unwrap_err());
+        assert_eq!(
+            failure.text(),
+            "zoo-server: command line: tickTime: \"x\" is not a whole number\n  where:      command line\n  \
+             what to do: use milliseconds, e.g. 2000"
+        );
+        assert_eq!(failure.code, EXIT_CONFIG);
+    }
+
+    #[test]
+    fn unknown_keys_fail_the_check_unless_allowed() {
+        let config = config(&[("noSuchKey", "1"), ("tickTme", "1")]).unwrap();
+        let failure = check_keys(&config, false).unwrap_err();
+        assert!(failure.text().starts_with("zoo-server: unknown keys: noSuchKey, tickTme\n"), "{}", failure.text());
+        assert_eq!(failure.code, EXIT_FAILED);
+        assert!(check_keys(&config, true).is_ok());
+    }
+}

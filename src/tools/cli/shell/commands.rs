@@ -1,0 +1,432 @@
+//! The commands that contact the server, with zkCli's syntax, messages and behavior (Apache's package `cli`).
+//!
+//! On some errors, such as a non-numeric version, zkCli exits with a stack trace. The commands here fail with an error
+//! message in those cases.
+
+use std::collections::VecDeque;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use serde_json::json;
+use zoo_core::tree::ephemeral_type::TTL_MAX_MS;
+use zoo_runtime::client::{
+    AclList, AddWatchMode, CreateMode, Error, ErrorCode, ErrorKind, Op, PendingMulti, WatcherType,
+};
+
+use super::answer::Answer;
+use super::context::Context;
+use super::failure::{Failure, keeper_message};
+use super::options::{OptionSpec, Parsed, flag, value};
+use super::screen::Form;
+use super::walk::{breadth_first, depth_first, list_children};
+use super::{ensemble, print, quota};
+
+/// `deleteall` sends its deletes in multi requests, like Apache's `ZKUtil.deleteInBatch`. These two constants are the
+/// default number of deletes per multi, and the maximum number of multis in flight.
+const DELETE_BATCH_DEFAULT: usize = 1000;
+const DELETE_BATCHES_IN_FLIGHT_MAX: usize = 10;
+
+pub(super) struct Command {
+    pub(super) name: &'static str,
+    /// The arguments, as in zkCli's usage text.
+    pub(super) syntax: &'static str,
+    options: &'static [OptionSpec],
+    words_min: usize,
+    run: fn(&Context<'_>, &Parsed) -> Result<Answer, Failure>,
+}
+
+impl Command {
+    pub(super) fn usage(&self) -> String {
+        format!("{} {}", self.name, self.syntax)
+    }
+
+    /// Parses the arguments and runs the command. `line` holds the words after the command's name.
+    pub(super) fn run(&self, context: &Context<'_>, line: &[String]) -> Result<Answer, Failure> {
+        let parsed = Parsed::parse(self.options, line)?;
+        if parsed.words.len() < self.words_min {
+            return Err(self.usage().into());
+        }
+        (self.run)(context, &parsed)
+    }
+}
+
+const ADD_WATCH_SYNTAX: &str = "[-m mode] path # optional mode is one of [PERSISTENT, PERSISTENT_RECURSIVE] - default is \
+                                PERSISTENT_RECURSIVE";
+
+/// The shell's commands, in the order in which the usage text lists them.
+pub(super) const COMMANDS: &[Command] = &[
+    Command { name: "addWatch", syntax: ADD_WATCH_SYNTAX, options: &[value("m")], words_min: 1, run: add_watch },
+    Command { name: "addauth", syntax: "scheme auth", options: &[], words_min: 1, run: add_auth },
+    Command { name: "close", syntax: "", options: &[], words_min: 0, run: close },
+    Command {
+        name: "config",
+        syntax: "[-c] [-w] [-s]",
+        options: &[flag("s"), flag("w"), flag("c")],
+        words_min: 0,
+        run: ensemble::config,
+    },
+    Command {
+        name: "create",
+        syntax: "[-s] [-e] [-c] [-t ttl] path [data] [acl]",
+        options: &[flag("e"), flag("s"), flag("c"), value("t")],
+        words_min: 1,
+        run: create,
+    },
+    Command { name: "delete", syntax: "[-v version] path", options: &[value("v")], words_min: 1, run: delete },
+    Command {
+        name: "deleteall",
+        syntax: "path [-b batch size]",
+        options: &[value("b")],
+        words_min: 1,
+        run: delete_all,
+    },
+    Command {
+        name: "delquota",
+        syntax: "[-n|-b|-N|-B] path",
+        options: &[flag("n"), flag("b"), flag("N"), flag("B")],
+        words_min: 1,
+        run: quota::delete,
+    },
+    Command {
+        name: "get",
+        syntax: "[-s] [-w] [-b] [-x] path",
+        options: &[flag("s"), flag("w"), flag("b"), flag("x")],
+        words_min: 1,
+        run: get,
+    },
+    Command { name: "getAcl", syntax: "[-s] path", options: &[flag("s")], words_min: 1, run: get_acl },
+    Command { name: "getAllChildrenNumber", syntax: "path", options: &[], words_min: 1, run: get_all_children_number },
+    Command { name: "getEphemerals", syntax: "path", options: &[], words_min: 0, run: get_ephemerals },
+    Command { name: "listquota", syntax: "path", options: &[], words_min: 1, run: quota::list },
+    Command {
+        name: "ls",
+        syntax: "[-s] [-w] [-R] path",
+        options: &[flag("s"), flag("w"), flag("R")],
+        words_min: 1,
+        run: ls,
+    },
+    Command {
+        name: "reconfig",
+        syntax: ensemble::RECONFIG_SYNTAX,
+        options: &[flag("s"), value("v"), value("file"), value("members"), value("add"), value("remove")],
+        words_min: 0,
+        run: ensemble::reconfig,
+    },
+    Command {
+        name: "removewatches",
+        syntax: "path [-c|-d|-p|-r|-a] [-l]",
+        options: &[flag("c"), flag("d"), flag("p"), flag("r"), flag("a"), flag("l")],
+        words_min: 1,
+        run: remove_watches,
+    },
+    Command {
+        name: "set",
+        syntax: "path data [-s] [-v version] [-b]",
+        options: &[flag("s"), value("v"), flag("b")],
+        words_min: 2,
+        run: set,
+    },
+    Command {
+        name: "setAcl",
+        syntax: "[-s] [-v version] [-R] path acl",
+        options: &[flag("s"), value("v"), flag("R")],
+        words_min: 2,
+        run: set_acl,
+    },
+    Command {
+        name: "setquota",
+        syntax: "-n|-b|-N|-B val path",
+        options: &[value("n"), value("b"), value("N"), value("B")],
+        words_min: 1,
+        run: quota::set,
+    },
+    Command { name: "stat", syntax: "[-w] path", options: &[flag("w")], words_min: 1, run: stat },
+    Command { name: "sync", syntax: "path", options: &[], words_min: 1, run: sync },
+    Command { name: "version", syntax: "", options: &[], words_min: 0, run: version },
+    Command { name: "whoami", syntax: "", options: &[], words_min: 0, run: who_am_i },
+];
+
+/// The commands that need no server, each with its arguments as zkCli's help shows them.
+const BUILT_IN: &[(&str, &str)] = &[
+    ("connect", "host:port"),
+    ("exit", ""),
+    ("help", ""),
+    ("history", ""),
+    ("printwatches", "on|off"),
+    ("quit", ""),
+    ("redo", "cmdno"),
+];
+
+/// All commands with their syntax.
+pub(super) fn usage() -> String {
+    format!("ZooKeeper -server host:port cmd args\n\t{}", usage_lines().join("\n\t"))
+}
+
+pub(super) fn usage_lines() -> Vec<String> {
+    let built_in = BUILT_IN.iter().map(|(name, rest)| format!("{name} {rest}"));
+    let mut lines: Vec<String> = COMMANDS.iter().map(Command::usage).chain(built_in).collect();
+    lines.sort();
+    lines
+}
+
+/// The names of all commands.
+pub(super) fn command_names() -> impl Iterator<Item = &'static str> {
+    COMMANDS.iter().map(|command| command.name).chain(BUILT_IN.iter().map(|(name, _)| *name))
+}
+
+fn add_watch(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
+    let mode = match parsed.value("m").map(str::to_uppercase).as_deref() {
+        None | Some("PERSISTENT_RECURSIVE") => AddWatchMode::PersistentRecursive,
+        Some("PERSISTENT") => AddWatchMode::Persistent,
+        Some(_) => return Err(format!("addWatch {ADD_WATCH_SYNTAX}").into()),
+    };
+    context.client.watch(&parsed.words[0], mode)?;
+    Ok(Answer::default())
+}
+
+fn add_auth(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
+    let auth = parsed.words.get(1).map_or(&[][..], |auth| auth.as_bytes());
+    context.client.add_auth(&parsed.words[0], auth)?;
+    Ok(Answer::default())
+}
+
+fn close(context: &Context<'_>, _: &Parsed) -> Result<Answer, Failure> {
+    context.client.close();
+    Ok(Answer::default())
+}
+
+fn create(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
+    let (ephemeral, sequential, container) = (parsed.has("e"), parsed.has("s"), parsed.has("c"));
+    if container && (ephemeral || sequential) {
+        return Err("-c cannot be combined with -s or -e. Containers cannot be ephemeral or sequential.".into());
+    }
+    let ttl_ms = match parsed.value("t") {
+        None => None,
+        Some(text) => Some(text.parse::<i64>().map_err(|_| Failure::from("-t argument must be a long value"))?),
+    };
+    if ttl_ms.is_some() && ephemeral {
+        return Err("TTLs cannot be used with Ephemeral znodes".into());
+    }
+    if ttl_ms.is_some() && container {
+        return Err("TTLs cannot be used with Container znodes".into());
+    }
+    if ttl_ms.is_some_and(|ttl_ms| !(1..=TTL_MAX_MS).contains(&ttl_ms)) {
+        return Err(format!("ttl must be positive and cannot be larger than: {TTL_MAX_MS}").into());
+    }
+    let mode = match (ephemeral, sequential, container, ttl_ms) {
+        (true, true, ..) => CreateMode::EphemeralSequential,
+        (true, false, ..) => CreateMode::Ephemeral,
+        (_, _, true, _) => CreateMode::Container,
+        (_, true, _, Some(ttl_ms)) => CreateMode::SequentialTtl(ttl_ms),
+        (_, true, _, None) => CreateMode::PersistentSequential,
+        (_, false, _, Some(ttl_ms)) => CreateMode::Ttl(ttl_ms),
+        (_, false, _, None) => CreateMode::Persistent,
+    };
+    let data = parsed.words.get(1).map(String::as_bytes);
+    let acl = match parsed.words.get(2) {
+        None => AclList::OPEN,
+        Some(text) => read_acl(context, text),
+    };
+    let created = context.client.create_with(&parsed.words[0], data, mode, &acl)?;
+    context.screen.remark(format!("Created {created}"));
+    Ok(Answer::of(&created))
+}
+
+fn read_acl(context: &Context<'_>, text: &str) -> AclList<'static> {
+    let entries = print::parse_acl(text, |complaint| context.screen.complain(complaint));
+    AclList::from_entries(entries.iter())
+}
+
+fn delete(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
+    if parsed.words.len() > 1 {
+        context
+            .screen
+            .complain("'delete path [version]' has been deprecated. Please use 'delete [-v version] path' instead.");
+    }
+    let version = parsed.number("v")?;
+    context.client.delete(&parsed.words[0], version)?;
+    Ok(Answer::default())
+}
+
+/// Deletes a subtree, children before their parents. The deletes are batched in multi requests.
+fn delete_all(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
+    let client = context.client;
+    let batch_len: i64 = match parsed.value("b") {
+        None => DELETE_BATCH_DEFAULT as i64,
+        Some(text) => text.parse().map_err(|_| Failure::from("-b argument must be an int value"))?,
+    };
+    let tree = breadth_first(client, &parsed.words[0])?;
+    let Some(batch_len) = usize::try_from(batch_len).ok().filter(|len| *len > 0) else {
+        for path in tree.iter().rev() {
+            client.delete(path, None)?;
+        }
+        return Ok(Answer::default());
+    };
+    let leaves_first: Vec<Op<'_>> = tree.iter().rev().map(|path| Op::delete(path, None)).collect();
+    let mut in_flight = VecDeque::new();
+    for batch in leaves_first.chunks(batch_len) {
+        if in_flight.len() >= DELETE_BATCHES_IN_FLIGHT_MAX {
+            in_flight.pop_front().map_or(Ok(()), wait_for_batch)?;
+        }
+        in_flight.push_back(client.submit_multi(batch)?);
+    }
+    in_flight.into_iter().try_for_each(wait_for_batch)?;
+    Ok(Answer::default())
+}
+
+fn wait_for_batch(batch: PendingMulti<'_>) -> Result<(), Failure> {
+    batch.wait().map(drop).map_err(|error| match error.kind() {
+        ErrorKind::Code(_) => "Failed to delete some node(s) in the subtree!".into(),
+        _ => error.into(),
+    })
+}
+
+/// Whether the command should set a watch. The user requests one with `-w` or with a second argument. That argument is
+/// deprecated, so using it prints a warning.
+fn wants_watch(context: &Context<'_>, parsed: &Parsed, name: &str, options: &str) -> bool {
+    if parsed.words.len() > 1 {
+        context.screen.complain(format!(
+            "'{name} path [watch]' has been deprecated. Please use '{name} {options} path' instead."
+        ));
+    }
+    parsed.has("w") || parsed.words.len() > 1
+}
+
+fn get(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
+    let path = &parsed.words[0];
+    let watch = wants_watch(context, parsed, "get", "[-s] [-w]");
+    let (data, stat) = context.client.get_nullable(path, watch)?;
+    let bytes = data.as_deref().unwrap_or(b"null");
+    let answer = Answer::of(path).data(data.as_deref());
+    let answer = if parsed.has("x") {
+        answer.line(print::hex_dump(bytes))
+    } else if parsed.has("b") {
+        answer.line(BASE64.encode(bytes))
+    } else {
+        answer.bytes(bytes)
+    };
+    Ok(answer.stat(&stat, parsed.has("s")))
+}
+
+fn get_acl(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
+    let path = &parsed.words[0];
+    let (entries, stat) = context.client.get_acl(path)?;
+    Ok(Answer::of(path).acl(&entries).stat(&stat, parsed.has("s")))
+}
+
+fn get_all_children_number(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
+    let path = &parsed.words[0];
+    let number = context.client.count_descendants(path)?;
+    Ok(Answer::of(path).line(number).field("number", number))
+}
+
+fn get_ephemerals(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
+    let prefix = parsed.words.first().map_or("/", String::as_str);
+    let paths = context.client.ephemerals(prefix)?;
+    Ok(Answer::of(prefix).line(print::list(&paths)).field("paths", paths))
+}
+
+fn ls(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
+    let watch = wants_watch(context, parsed, "ls", "[-w]");
+    let path = &parsed.words[0];
+    if parsed.has("R") {
+        return ls_below(context, path, watch);
+    }
+    let (mut children, stat) = list_children(context.client, path, watch)?;
+    children.sort();
+    let answer = Answer::of(path).line(print::list(&children)).field("children", children);
+    Ok(answer.stat(&stat, parsed.has("s")))
+}
+
+/// Lists a subtree recursively. In text mode each path is printed as soon as it is found, because there may be
+/// millions.
+fn ls_below(context: &Context<'_>, root: &str, watch: bool) -> Result<Answer, Failure> {
+    let mut paths = Vec::new();
+    depth_first(context.client, root, watch, &mut |path| {
+        match context.screen.form() {
+            Form::Text => context.screen.answer(format!("{path}\n").as_bytes()),
+            Form::Json => paths.push(path.to_owned()),
+        }
+        Ok(())
+    })?;
+    Ok(Answer::of(root).field("paths", paths))
+}
+
+fn remove_watches(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
+    let kinds = [
+        ("c", WatcherType::Children),
+        ("d", WatcherType::Data),
+        ("p", WatcherType::Persistent),
+        ("r", WatcherType::PersistentRecursive),
+    ];
+    let kind = kinds.iter().find(|(name, _)| parsed.has(name)).map_or(WatcherType::Any, |(_, kind)| *kind);
+    context.client.remove_watches(&parsed.words[0], kind, parsed.has("l"))?;
+    Ok(Answer::default())
+}
+
+fn set(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
+    let (path, text) = (&parsed.words[0], parsed.words[1].as_bytes());
+    let data = if parsed.has("b") {
+        BASE64.decode(text).map_err(|error| Failure::from(format!("the data is not base64: {error}")))?
+    } else {
+        text.to_vec()
+    };
+    let version = parsed.number("v")?;
+    let stat = context.client.set(path, &data, version)?;
+    Ok(Answer::of(path).stat(&stat, parsed.has("s")))
+}
+
+fn set_acl(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
+    let acl = read_acl(context, &parsed.words[1]);
+    let version = parsed.number("v")?;
+    let path = &parsed.words[0];
+    if !parsed.has("R") {
+        let stat = context.client.set_acl(path, &acl, version)?;
+        return Ok(Answer::of(path).stat(&stat, parsed.has("s")));
+    }
+    // If the server rejects one znode, continue with the others, and return the first error at the end.
+    let mut first_refusal = None;
+    depth_first(context.client, path, false, &mut |path| {
+        let Err(error) = context.client.set_acl(path, &acl, version) else { return Ok(()) };
+        match *error.kind() {
+            ErrorKind::Code(code) if code != ErrorCode::CONNECTION_LOSS => {
+                context.screen.complain(keeper_message(code, Some(path)));
+                first_refusal.get_or_insert(error);
+                Ok(())
+            }
+            _ => Err(error.into()),
+        }
+    })?;
+    first_refusal.map_or_else(|| Ok(Answer::of(path)), |error| Err(error.into()))
+}
+
+fn stat(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
+    let path = &parsed.words[0];
+    let watch = wants_watch(context, parsed, "stat", "[-w]");
+    let stat = if watch { context.client.exists_and_watch(path)?.0 } else { context.client.exists(path)? };
+    let stat = stat.ok_or_else(|| Error::new("exists", Some(path), ErrorCode::NO_NODE))?;
+    Ok(Answer::of(path).stat(&stat, true))
+}
+
+fn sync(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
+    context.client.sync(&parsed.words[0]).map_err(|error| match *error.kind() {
+        ErrorKind::Code(code) => Failure { message: format!("Sync has failed. rc={}", code.0), code: Some(code) },
+        _ => error.into(),
+    })?;
+    Ok(Answer::default().line("Sync is OK"))
+}
+
+fn version(_: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
+    if !parsed.words.is_empty() {
+        return Err("version ".into());
+    }
+    let version = env!("CARGO_PKG_VERSION");
+    Ok(Answer::default().line(format!("ZooKeeper CLI version: zoo-server {version}")).field("version", version))
+}
+
+fn who_am_i(context: &Context<'_>, _: &Parsed) -> Result<Answer, Failure> {
+    let identities = context.client.who_am_i()?;
+    let objects: Vec<_> = identities.iter().map(|(scheme, id)| json!({ "scheme": scheme, "id": id })).collect();
+    let answer = Answer::default().line("Auth scheme: User").field("identities", objects);
+    Ok(identities.iter().fold(answer, |answer, (scheme, user)| answer.line(format!("{scheme}: {user}"))))
+}

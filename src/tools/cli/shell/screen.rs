@@ -1,0 +1,172 @@
+//! The shell's output. Two writers share it: the commands print their results, and the client's thread prints watch
+//! events.
+//!
+//! Answers and watch events go to standard output. Notices and errors go to standard error, so that they do not disturb
+//! scripts.
+//!
+//! Output to a closed pipe is dropped, and the shell keeps running until its input ends.
+
+use std::fmt::Display;
+use std::io::{self, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use serde_json::json;
+use zoo_runtime::client::Event;
+
+use super::print;
+
+/// The line that the user is typing. A watch event is printed over this line, and the line is then redrawn below it.
+///
+/// The shell redraws the line itself instead of using rustyline's `ExternalPrinter`. With that printer, the editor
+/// waits for another key even when keys are already buffered, so pasting text hangs.
+struct Edited {
+    prompt: String,
+    line: String,
+    /// The cursor's position in the line, in bytes.
+    pos: usize,
+}
+
+impl Edited {
+    /// Returns the terminal output that prints `text` above the line being typed. The output erases that line and
+    /// prints `text` in its place. Below `text`, it then redraws the prompt and the typed line, and restores the cursor
+    /// position.
+    fn with_text_above(&self, text: &str) -> String {
+        let behind_cursor = self.line.get(self.pos..).map_or(0, |rest| rest.chars().count());
+        let back = if behind_cursor > 0 { format!("\x1b[{behind_cursor}D") } else { String::new() };
+        format!("\r\x1b[K{text}\n{}{}{back}", self.prompt, self.line)
+    }
+}
+
+/// The shell's output format.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Form {
+    /// Plain text in zkCli's format.
+    Text,
+    /// One JSON object per line.
+    Json,
+}
+
+/// Standard output and standard error, or their substitutes in tests.
+pub(super) struct Screen {
+    out: Mutex<Box<dyn Write + Send>>,
+    err: Mutex<Box<dyn Write + Send>>,
+    form: Form,
+    has_notices: bool,
+    edited: Mutex<Option<Edited>>,
+    shows_events: AtomicBool,
+}
+
+impl Screen {
+    pub(super) fn standard(form: Form, has_notices: bool) -> Self {
+        Self::new(Box::new(io::stdout()), Box::new(io::stderr()), form, has_notices)
+    }
+
+    pub(super) fn new(out: Box<dyn Write + Send>, err: Box<dyn Write + Send>, form: Form, has_notices: bool) -> Self {
+        Self {
+            out: Mutex::new(out),
+            err: Mutex::new(err),
+            form,
+            has_notices,
+            edited: Mutex::new(None),
+            shows_events: AtomicBool::new(true),
+        }
+    }
+
+    pub(super) const fn form(&self) -> Form {
+        self.form
+    }
+
+    /// Prints a command's answer, or one part of a long answer.
+    pub(super) fn answer(&self, text: &[u8]) {
+        let mut out = lock(&self.out);
+        let _ = out.write_all(text);
+        let _ = out.flush();
+    }
+
+    /// Prints an error message to standard error.
+    pub(super) fn complain(&self, line: impl Display) {
+        let _ = writeln!(lock(&self.err), "{line}");
+    }
+
+    /// Prints an informational line, unless notices are disabled.
+    pub(super) fn notice(&self, line: impl Display) {
+        if self.has_notices {
+            self.complain(line);
+        }
+    }
+
+    /// Prints a line of a command's result to standard error, because zkCli prints that line there too. Does nothing in
+    /// JSON mode, because the JSON output has a field with the same information.
+    pub(super) fn remark(&self, line: impl Display) {
+        if self.form == Form::Text {
+            self.complain(line);
+        }
+    }
+
+    /// Prints a watch event or a change of the connection state. A state change counts as a notice, so it is not
+    /// printed if notices are disabled. Prints nothing if events are disabled.
+    pub(super) fn show_event(&self, event: &Event) {
+        if !self.shows_events() {
+            return;
+        }
+        let is_answer = matches!(event, Event::Watch(_));
+        let text = match (self.form, event) {
+            (Form::Json, Event::Watch(event)) => {
+                let zxid = event.zxid.map(|zxid| format!("0x{:x}", zxid.0));
+                json!({ "event": print::event_type(event.kind), "path": event.path, "zxid": zxid }).to_string()
+            }
+            _ => format!("\nWATCHER::\n\n{}", print::event(event)),
+        };
+        let edited = lock(&self.edited);
+        match edited.as_ref() {
+            Some(edited) if is_answer || self.has_notices => self.answer(edited.with_text_above(&text).as_bytes()),
+            None if is_answer => self.answer(format!("{text}\n").as_bytes()),
+            None => self.notice(text),
+            Some(_) => {}
+        }
+    }
+
+    /// Starts tracking the line typed after this prompt.
+    pub(super) fn edit_begins(&self, prompt: &str) {
+        *lock(&self.edited) = Some(Edited { prompt: prompt.to_owned(), line: String::new(), pos: 0 });
+    }
+
+    /// Records a change to the line being typed.
+    pub(super) fn line_changed(&self, line: &str, pos: usize) {
+        if let Some(edited) = lock(&self.edited).as_mut() {
+            line.clone_into(&mut edited.line);
+            edited.pos = pos;
+        }
+    }
+
+    /// Stops tracking the input line, because the user has finished typing it.
+    pub(super) fn edit_ends(&self) {
+        *lock(&self.edited) = None;
+    }
+
+    pub(super) fn shows_events(&self) -> bool {
+        self.shows_events.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_shows_events(&self, shows: bool) {
+        self.shows_events.store(shows, Ordering::Relaxed);
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_event_leaves_the_typed_line_below_it() {
+        let edited = Edited { prompt: "> ".to_owned(), line: "get /\u{e4}b".to_owned(), pos: 5 };
+        assert_eq!(edited.with_text_above("event"), "\r\x1b[Kevent\n> get /\u{e4}b\x1b[2D");
+        let ended = Edited { pos: 8, ..edited };
+        assert!(ended.with_text_above("event").ends_with("\u{e4}b"));
+    }
+}

@@ -1,0 +1,58 @@
+//! Visits all znodes of a subtree, for the shell's recursive commands.
+
+use zoo_runtime::client::{Client, Error, ErrorCode, Stat};
+
+use super::failure::Failure;
+
+/// All znodes at and below `root`, parents before their children.
+pub(super) fn breadth_first(client: &Client, root: &str) -> Result<Vec<String>, Failure> {
+    let mut tree = vec![root.to_owned()];
+    let mut next = 0;
+    while next < tree.len() {
+        let path = tree[next].clone();
+        next += 1;
+        let children = client.children(&path)?;
+        tree.extend(children.iter().map(|child| join(&path, child)));
+    }
+    Ok(tree)
+}
+
+/// Visits `root` and its descendants. The traversal visits all children of a znode in sorted order, and only then
+/// descends into each child. It skips znodes that are deleted in the meantime.
+pub(super) fn depth_first(
+    client: &Client,
+    root: &str,
+    watch: bool,
+    visit: &mut dyn FnMut(&str) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    client.get_nullable(root, watch)?;
+    visit(root)?;
+    // Znodes whose children still have to be listed, with the next one on top.
+    let mut stack = vec![root.to_owned()];
+    while let Some(path) = stack.pop() {
+        let mut children = match list_children(client, &path, watch) {
+            Ok((children, _)) => children,
+            Err(error) if error.code() == Some(ErrorCode::NO_NODE) => continue,
+            Err(error) => return Err(error.into()),
+        };
+        children.sort();
+        let children: Vec<String> = children.iter().map(|child| join(&path, child)).collect();
+        children.iter().try_for_each(|child| visit(child))?;
+        stack.extend(children.into_iter().rev());
+    }
+    Ok(())
+}
+
+/// The path of a child.
+pub(super) fn join(parent: &str, child: &str) -> String {
+    if parent == "/" { format!("/{child}") } else { format!("{parent}/{child}") }
+}
+
+/// Lists the children of a znode. With `watch`, also sets a watch, whose event the client's listener prints.
+pub(super) fn list_children(client: &Client, path: &str, watch: bool) -> Result<(Vec<String>, Stat), Error> {
+    if watch {
+        client.children_and_watch(path).map(|(children, stat, _)| (children, stat))
+    } else {
+        client.children_and_stat(path)
+    }
+}

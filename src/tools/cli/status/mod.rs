@@ -1,0 +1,61 @@
+//! `zoo-server status`: queries each server's health, and reports whether the ensemble as a whole is healthy.
+
+mod ask;
+mod print;
+mod verdict;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use zoo_runtime::client::ConnectString;
+
+use self::ask::Answer;
+use self::verdict::{Level, Verdict};
+use super::args::StatusArgs;
+use super::logging::{complain, say};
+use super::{EXIT_CONFIG, EXIT_FAILED};
+
+/// The exit code if no server serves clients, or if none responds.
+const EXIT_UNAVAILABLE: u8 = 3;
+
+/// The default ports of a local server. The admin port comes first, because it reports more.
+const LOCAL_PORTS: &str = "127.0.0.1:8080,127.0.0.1:2181";
+
+pub(super) fn run(args: &StatusArgs) -> ExitCode {
+    let answers = match collect(args) {
+        Ok(answers) => answers,
+        Err(problem) => {
+            complain(format_args!("zoo-server: {problem}"));
+            return ExitCode::from(EXIT_CONFIG);
+        }
+    };
+    let verdict = Verdict::of(&answers);
+    say(&if args.json { print::json(&answers, &verdict) } else { print::table(&answers, &verdict) });
+    ExitCode::from(match verdict.level {
+        Level::Healthy => 0,
+        Level::Degraded => EXIT_FAILED,
+        Level::Unavailable => EXIT_UNAVAILABLE,
+    })
+}
+
+fn collect(args: &StatusArgs) -> Result<Vec<Answer>, String> {
+    let lists = if args.servers.is_empty() { &[LOCAL_PORTS.to_owned()][..] } else { &args.servers };
+    let mut hosts = Vec::new();
+    for list in lists {
+        if list.contains("://") {
+            return Err(format!("{list}: expected HOST:PORT, not a URL; use --tls for HTTPS"));
+        }
+        for host in ConnectString::parse(list).map_err(|error| error.kind().to_string())?.hosts {
+            if !hosts.contains(&host) {
+                hosts.push(host);
+            }
+        }
+    }
+    let mut answers = ask::all(hosts, args.tls.connector()?.as_ref(), Duration::from_millis(args.timeout.into()));
+    if args.servers.is_empty()
+        && let Some(first) = answers.iter().position(|answer| answer.health().is_some())
+    {
+        answers = vec![answers.swap_remove(first)];
+    }
+    Ok(answers)
+}

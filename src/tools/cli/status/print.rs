@@ -1,0 +1,67 @@
+//! Formats each server's status and the ensemble's overall health as a table or as JSON.
+
+use serde_json::json;
+use zoo_runtime::admin::health::{Health, Role, State};
+
+use super::ask::Answer;
+use super::verdict::Verdict;
+
+const HEADINGS: [&str; 7] = ["SERVER", "ID", "ROLE", "STATE", "ZXID", "CLIENTS", "NOTE"];
+
+/// The state that is printed for a server from which no health report was received.
+const UNREACHABLE: &str = "unreachable";
+
+/// One row for each server, then the verdict.
+pub(super) fn table(answers: &[Answer], verdict: &Verdict) -> String {
+    let rows: Vec<_> = std::iter::once(HEADINGS.map(str::to_owned)).chain(answers.iter().map(row)).collect();
+    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
+    let mut lines = Vec::new();
+    for row in &rows {
+        let cells: Vec<_> = row.iter().enumerate().map(|(column, cell)| format!("{cell:0$}", width(column))).collect();
+        lines.push(cells.join("  ").trim_end().to_owned());
+    }
+    lines.extend([String::new(), format!("{}: {}", verdict.level.name(), verdict.reason)]);
+    // Replace control characters, so that a server cannot send escape sequences to the terminal.
+    lines.iter().map(|line| line.replace(char::is_control, "?") + "\n").collect()
+}
+
+fn row(answer: &Answer) -> [String; 7] {
+    fn cell(value: Option<impl ToString>) -> String {
+        value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+    }
+    let health = answer.health();
+    let note = match &answer.report {
+        Ok((_, health)) => {
+            let reason = (!health.state.is_ready()).then(|| health.state.reason());
+            reason.into_iter().chain(health.warnings.iter().map(String::as_str)).collect::<Vec<_>>().join("; ")
+        }
+        Err(problem) => problem.clone(),
+    };
+    [
+        answer.address.to_string(),
+        cell(health.and_then(|health| health.id).map(|id| id.0)),
+        cell(health.and_then(|health| health.role).map(Role::name)),
+        health.map_or(UNREACHABLE, |health| health.state.name()).to_owned(),
+        cell(health.and_then(|health| health.zxid)),
+        cell(health.and_then(|health| health.connections)),
+        note,
+    ]
+}
+
+/// Formats the status as one JSON object. Each server's entry has the same keys as the `/health/ready` response, plus
+/// `address`.
+pub(super) fn json(answers: &[Answer], verdict: &Verdict) -> String {
+    let server = |answer: &Answer| {
+        let mut object = answer.health().unwrap_or(&Health::new(State::NotServing)).to_json();
+        if let Err(problem) = &answer.report {
+            (object["live"], object["state"], object["reason"]) = (json!(false), json!(UNREACHABLE), json!(problem));
+        }
+        object["address"] = json!(answer.address.to_string());
+        object
+    };
+    let servers: Vec<_> = answers.iter().map(server).collect();
+    let all = json!({
+        "verdict": verdict.level.name(), "reason": verdict.reason, "voters": verdict.voters, "servers": servers,
+    });
+    format!("{all:#}\n")
+}

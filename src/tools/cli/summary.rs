@@ -1,0 +1,194 @@
+//! Summaries of the configuration: the startup banner and the output of `--check`.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use zoo_runtime::admin::version::{VERSION, ZOOKEEPER_VERSION};
+
+use super::logging;
+use crate::config::{self, Config};
+use crate::http::HttpServer;
+use crate::http::options::Transport;
+
+/// Returns the address that a local client should connect to. A wildcard address such as 0.0.0.0 becomes 127.0.0.1.
+fn reachable(address: SocketAddr) -> SocketAddr {
+    if address.ip().is_unspecified() {
+        SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), address.port())
+    } else {
+        address
+    }
+}
+
+/// The names and URLs of the open HTTP ports.
+pub(super) fn http_urls(http: &HttpServer) -> Vec<(&'static str, String)> {
+    let console = http.admin_url().map(|(scheme, address)| ("console", format!("{scheme}://{}/", reachable(address))));
+    let metrics = http.metrics_address().map(|address| ("metrics", format!("http://{}/metrics", reachable(address))));
+    console.into_iter().chain(metrics).collect()
+}
+
+/// The startup message: listen addresses, data folder and a command to connect.
+pub(super) fn banner(
+    config: &Config,
+    address: SocketAddr,
+    secure: Option<SocketAddr>,
+    is_direct: bool,
+    urls: &[(&'static str, String)],
+) -> String {
+    let reach = reachable(address);
+    let urls: String = urls.iter().map(|(name, url)| format!("{name:<12}{url}\n  ")).collect();
+    let audit = audit_line(config);
+    let place = |address: SocketAddr| {
+        if address.ip().is_unspecified() {
+            format!("all interfaces, port {}", address.port())
+        } else {
+            address.to_string()
+        }
+    };
+    let listens = match secure {
+        None => place(address),
+        Some(secure) if secure == address => format!("{} with TLS", place(secure)),
+        Some(secure) => format!("{}; with TLS {}", place(address), place(secure)),
+    };
+    // These options go into the example shell command that is printed below. `CA.pem` and `CLIENT.pem` are
+    // placeholders, because the server does not know the names of the client's files.
+    let tls = if secure == Some(address) { "--cacert CA.pem --cert CLIENT.pem " } else { "" };
+    let cached = if is_direct { "" } else { " (through the page cache: the file system refuses O_DIRECT)" };
+    format!(
+        "zoo-server {VERSION} serves as ZooKeeper {ZOOKEEPER_VERSION}\n  \
+         listens on  {listens}\n  \
+         data in     {}{cached}\n  \
+         cores       {}\n  \
+         {audit}{urls}reach it    zoo-server shell {tls}-server {reach}\n",
+        folders(config),
+        cores(config)
+    )
+}
+
+/// The startup message for `--log-format json`.
+pub(super) fn json_banner(
+    config: &Config,
+    address: SocketAddr,
+    secure: Option<SocketAddr>,
+    urls: &[(&'static str, String)],
+) -> String {
+    let mut fields = vec![
+        ("version", VERSION.to_owned()),
+        ("address", address.to_string()),
+        ("data", config::folder(&config.storage.data_dir).display().to_string()),
+        ("log", config::folder(&config.storage.data_log_dir).display().to_string()),
+    ];
+    fields.extend(secure.map(|secure| ("secure_address", secure.to_string())));
+    fields.extend_from_slice(urls);
+    logging::json_line("INFO", "server started", &fields)
+}
+
+pub(super) fn folders(config: &Config) -> String {
+    let (data, log) = (config::folder(&config.storage.data_dir), config::folder(&config.storage.data_log_dir));
+    if data == log {
+        return data.display().to_string();
+    }
+    format!("{}, log in {}", data.display(), log.display())
+}
+
+/// This server's id and the size of the ensemble.
+fn ensemble(config: &Config) -> Option<String> {
+    let quorum = config.quorum.as_ref()?;
+    let (voters, all) = (quorum.ensemble.participants().count(), quorum.ensemble.members.len());
+    let others = if all > voters { format!(", observers: {}", all - voters) } else { String::new() };
+    Some(format!("server.{}, voters: {voters}{others}", quorum.my_id))
+}
+
+fn audit_line(config: &Config) -> String {
+    config.audit.as_ref().map(|audit| format!("audit log   {}\n  ", audit.destination)).unwrap_or_default()
+}
+
+fn cores(config: &Config) -> String {
+    let cores = &config.cores;
+    let shards: Vec<_> = cores.shards.iter().map(usize::to_string).collect();
+    let both = if cores.replica == cores.log {
+        format!("replica and log {}", cores.replica)
+    } else {
+        format!("replica {}, log {}", cores.replica, cores.log)
+    };
+    format!("{both}, shards {}", shards.join(" "))
+}
+
+/// The lines of `--check` that name the HTTP ports.
+fn http_ports(config: &Config) -> String {
+    let admin = config.http.admin.as_ref().map_or_else(
+        || "disabled".to_owned(),
+        |admin| match admin.transport {
+            Transport::Plain => format!("{} (HTTP)", admin.listen),
+            Transport::Either(_) => format!("{} (HTTP and HTTPS)", admin.listen),
+            Transport::Secure(_) => format!("{} (HTTPS)", admin.listen),
+        },
+    );
+    let metrics = config.http.metrics.map(|listen| format!("\n  metrics     {listen} (HTTP)")).unwrap_or_default();
+    format!("admin port  {admin}{metrics}")
+}
+
+/// The output of `--check` for a valid configuration.
+pub(super) fn check_text(config: &Config) -> String {
+    let session = &config.session;
+    let ensemble = ensemble(config).map(|ensemble| format!("ensemble    {ensemble}\n  ")).unwrap_or_default();
+    let audit = audit_line(config);
+    let secure = config.security.tls.as_ref().and_then(|tls| tls.listen);
+    let listens: Vec<_> =
+        [config.client.listen.map(|listen| listen.to_string()), secure.map(|listen| format!("{listen} with TLS"))]
+            .into_iter()
+            .flatten()
+            .collect();
+    format!(
+        "the configuration is valid\n  \
+         {ensemble}listens on  {}\n  \
+         {}\n  \
+         data in     {}\n  \
+         cores       {}\n  \
+         {audit}sessions    {} to {} ms, tick {} ms",
+        listens.join("; "),
+        http_ports(config),
+        folders(config),
+        cores(config),
+        session.timeout_min_ms,
+        session.timeout_max_ms,
+        session.tick_ms
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{ConfigError, Machine, Source};
+
+    fn config(settings: &[(&str, &str)]) -> Result<Config, ConfigError> {
+        let settings: Vec<_> = settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        config::load(&Source::Default, &settings, &Machine::with_cores([0, 1, 2]))
+    }
+
+    #[test]
+    fn banner_shows_address_data_directory_and_connect_command() {
+        let config = config(&[("dataDir", "/d"), ("dataLogDir", "/l")]).unwrap();
+        let text = banner(&config, "[::]:2181".parse().unwrap(), None, true, &[("console", "http://h:1/".to_owned())]);
+        assert!(text.contains("\n  console     http://h:1/\n"), "{text}");
+        assert!(text.contains("listens on  all interfaces, port 2181\n"), "{text}");
+        assert!(text.contains("data in     /d/zoo-1, log in /l/zoo-1\n"), "{text}");
+        assert!(text.contains("cores       replica and log 0, shards 1 2\n"), "{text}");
+        assert!(text.ends_with("reach it    zoo-server shell -server 127.0.0.1:2181\n"), "{text}");
+        let secure = "10.0.0.1:6".parse().unwrap();
+        let text = banner(&config, "10.0.0.1:5".parse().unwrap(), Some(secure), false, &[]);
+        assert!(
+            text.contains("page cache") && text.contains("listens on  10.0.0.1:5; with TLS 10.0.0.1:6\n"),
+            "{text}"
+        );
+        let text = banner(&config, secure, Some(secure), true, &[]);
+        assert!(text.ends_with("shell --cacert CA.pem --cert CLIENT.pem -server 10.0.0.1:6\n"), "{text}");
+    }
+
+    #[test]
+    fn the_banner_is_json_when_the_log_is() {
+        let config = config(&[("dataDir", "/d")]).unwrap();
+        let line = json_banner(&config, "10.0.0.1:5".parse().unwrap(), None, &[]);
+        let line: serde_json::Value = serde_json::from_str(&line).unwrap();
+        assert_eq!((line["address"].as_str(), line["data"].as_str()), (Some("10.0.0.1:5"), Some("/d/zoo-1")));
+        assert_eq!((line["level"].as_str(), line["message"].as_str()), (Some("INFO"), Some("server started")));
+    }
+}

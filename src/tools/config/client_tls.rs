@@ -1,0 +1,184 @@
+//! TLS for the built-in clients (`shell`, `bench`), configured with zkCli's properties.
+//!
+//! The properties follow Apache's `ZKClientConfig`, `ClientX509Util` and `X509Util`. Settings come from zkCli's JVM
+//! flags (`CLIENT_JVMFLAGS`, `JVMFLAGS`), the `-client-configuration` file and the command line. A later source in this
+//! list overrides an earlier one.
+
+use std::fs;
+use std::path::Path;
+
+use zoo_runtime::tls::{Connector, HostNames, Keys, TlsError};
+
+use super::security::{StoreSettings, protocols, suites};
+use super::settings::{Setting, Settings};
+use super::stores::{self, Purpose, StoreType};
+use super::{ConfigError, ErrorKind, Location, properties};
+
+/// The setting that names a PEM file with the private key. It is needed if the file in `ssl.keyStore.location` contains
+/// only the certificate. Apache ZooKeeper has no such setting.
+pub const PRIVATE_KEY: &str = "zoo.ssl.privateKey.location";
+
+/// The files that hold the system's trusted certificates on Debian, Red Hat, SUSE and Alpine. If no trust store is
+/// configured, this client uses the first readable file in this list. zkCli uses Java's default trust store instead.
+const SYSTEM_TRUST: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+
+/// Where a client's settings come from.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ClientSource<'a> {
+    /// The JVM flags, as one string.
+    pub java_flags: &'a str,
+    /// The path of a settings file in Java's properties format.
+    pub file: Option<&'a Path>,
+    /// Key-value pairs from the command line.
+    pub settings: &'a [(String, String)],
+}
+
+/// Builds the client's TLS connector. Returns `None` unless `client.secure` is set to `true`.
+///
+/// # Errors
+/// If a file cannot be read or used.
+pub fn client_tls(source: ClientSource<'_>) -> Result<Option<Connector>, ConfigError> {
+    let mut settings = read(source)?;
+    let Some(by) = settings.text("client.secure").filter(|setting| setting.value.eq_ignore_ascii_case("true")) else {
+        return Ok(None);
+    };
+    let keys = keys(&mut settings)?;
+    let (trusted, trust_setting) = trusted(&mut settings, &by)?;
+    let names = if settings.flag("ssl.hostnameVerification", true) { HostNames::Checked } else { HostNames::Ignored };
+    let (protocols, suites) = (protocols(&mut settings)?, suites(&mut settings)?);
+    let connector = Connector::new(keys, trusted, names, &protocols, suites.as_deref());
+    connector.map(Some).map_err(|error| refuse(&trust_setting, &error))
+}
+
+fn refuse(store: &Setting, error: &TlsError) -> ConfigError {
+    store.refuse(format!("{}: {error}", store.value), "fix the file, or use another one")
+}
+
+fn read(source: ClientSource<'_>) -> Result<Settings, ConfigError> {
+    let mut settings = Settings::default();
+    for flag in source.java_flags.split_whitespace() {
+        if let Some((key, value)) = flag.strip_prefix("-D").and_then(|flag| flag.split_once('=')) {
+            settings.add(key, value, Location::ClientEnvironment);
+        }
+    }
+    if let Some(file) = source.file {
+        let bytes = fs::read(file).map_err(|error| {
+            let advice = "use a file with settings such as zookeeper.client.secure=true";
+            ConfigError::new(ErrorKind::Unreadable, format!("the file cannot be read: {error}"), advice)
+                .at(Some(Location::File(file.to_owned())))
+        })?;
+        let entries = properties::parse(&bytes).map_err(|error| {
+            let place = Location::Line { file: file.to_owned(), line: error.line };
+            ConfigError::new(ErrorKind::Syntax, error.to_string(), "write \\\\ for a backslash").at(Some(place))
+        })?;
+        for entry in entries {
+            settings.add(&entry.key, &entry.value, Location::Line { file: file.to_owned(), line: entry.line });
+        }
+    }
+    for (key, value) in source.settings {
+        settings.add(key, value, Location::CommandLine);
+    }
+    Ok(settings)
+}
+
+/// Loads the client's own certificate and private key. Returns `None` if no key store is configured.
+fn keys(settings: &mut Settings) -> Result<Option<Keys>, ConfigError> {
+    let store = StoreSettings::keys(settings);
+    let key = settings.text(PRIVATE_KEY);
+    let Some(location) = &store.location else {
+        return match key {
+            Some(key) => {
+                Err(key.refuse("a private key without a certificate", "also set the certificate: --cert FILE"))
+            }
+            None => Ok(None),
+        };
+    };
+    let identities = match &key {
+        None => store.load(location, Purpose::Keys)?.keys,
+        Some(key) => {
+            let files = [Path::new(&location.value), Path::new(&key.value)];
+            let store = stores::read_pem_pair(files, &store.password()?.0).map_err(|error| {
+                key.refuse(format!("{} and {}: {error}", location.value, key.value), "use PEM files")
+            })?;
+            store.keys
+        }
+    };
+    let (keys, _) = Keys::load(identities).map_err(|error| refuse(location, &error))?;
+    Ok(Some(keys))
+}
+
+type Certificates = Vec<rustls::pki_types::CertificateDer<'static>>;
+
+/// Returns the trusted certificates: those of the trust store if one is configured, otherwise those of the system. Also
+/// returns the setting that an error message should cite if they are unusable.
+fn trusted(settings: &mut Settings, by: &Setting) -> Result<(Certificates, Setting), ConfigError> {
+    let store = StoreSettings::trust(settings);
+    if let Some(location) = store.location.clone() {
+        return Ok((store.load(&location, Purpose::Trust)?.trusted, location));
+    }
+    for path in SYSTEM_TRUST {
+        if let Ok(store) = stores::read(Path::new(path), StoreType::Pem, "", Purpose::Trust) {
+            return Ok((store.trusted, Setting { value: path.to_owned(), ..by.clone() }));
+        }
+    }
+    Err(by.refuse(
+        "there is no trust store, and the system has none",
+        "set the CA certificate of the servers: --cacert FILE, or ssl.trustStore.location",
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn store(name: &str) -> String {
+        format!("{}/../../tests/stores/{name}", env!("CARGO_MANIFEST_DIR"))
+    }
+
+    fn with(pairs: &[(&str, &str)]) -> Result<Option<Connector>, String> {
+        let settings: Vec<_> = pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        client_tls(ClientSource { settings: &settings, ..ClientSource::default() }).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn the_properties_of_zkcli_set_up_tls() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let file = folder.path().join("client.properties");
+        let text = format!(
+            "zookeeper.client.secure=true\nzookeeper.ssl.keyStore.location={}\nzookeeper.ssl.keyStore.password=apassword\n\
+             zookeeper.ssl.trustStore.location={}\nzookeeper.ssl.trustStore.password=apassword\n",
+            store("server_keytool.jks"),
+            store("trust.p12"),
+        );
+        fs::write(&file, text).expect("written");
+        let source = ClientSource { file: Some(&file), ..ClientSource::default() };
+        assert!(client_tls(source).expect("good stores").is_some());
+        let switched_off = [("client.secure".to_owned(), "false".to_owned())];
+        assert!(client_tls(ClientSource { settings: &switched_off, ..source }).expect("no TLS").is_none());
+        assert!(with(&[]).expect("no TLS").is_none());
+        let java_flags = "-Xmx1g -Dzookeeper.client.secure=true -Dzookeeper.ssl.trustStore.location=/none.jks";
+        let error = client_tls(ClientSource { java_flags, ..ClientSource::default() }).expect_err("no such file");
+        assert!(error.to_string().starts_with("CLIENT_JVMFLAGS or JVMFLAGS: "), "{error}");
+    }
+
+    #[test]
+    fn key_and_certificate_may_have_files_of_their_own() {
+        let (trust, both, other) = (store("ca.pem"), store("client.pem"), store("stranger.pem"));
+        let secure = [("client.secure", "true"), ("ssl.trustStore.location", trust.as_str())];
+        let certificate = ("ssl.keyStore.location", both.as_str());
+        let pair = |key| with(&[secure[0], secure[1], certificate, (PRIVATE_KEY, key)]);
+        assert!(with(&[secure[0], secure[1], certificate]).expect("one file").is_some());
+        // A key in the certificate file takes precedence over the key in the separate key file.
+        assert!(pair(&other).expect("two files").is_some());
+        assert!(pair("/none").expect_err("no such file").contains("/none"));
+        let lone = with(&[secure[0], secure[1], (PRIVATE_KEY, both.as_str())]);
+        assert!(lone.expect_err("no certificate").contains("--cert"));
+        let key_store = with(&[secure[0], secure[1], ("ssl.keyStore.location", trust.as_str())]);
+        assert!(key_store.expect_err("no key").contains("it holds no private key"));
+    }
+}

@@ -1,0 +1,427 @@
+//! Persistence of ensemble configurations that change at runtime. The files are next to zoo.cfg, as with Apache's
+//! server, so either server can start from the other's files.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `zoo.cfg` | the static settings, and `dynamicConfigFile=` with the path of the file below |
+//! | `zoo.cfg.dynamic.<version>` | the committed configuration: `server.N`, `group.N`, `weight.N`; the version is hexadecimal |
+//! | `zoo.cfg.dynamic.next` | a newer proposed configuration with its version; removed when it is committed |
+//! | `zoo.cfg.bak` | a copy of zoo.cfg, made at every start as long as zoo.cfg itself lists the members |
+//!
+//! The server rewrites zoo.cfg when the first reconfiguration is committed. The rewrite removes the `server.N` lines
+//! and the other membership lines. It also removes the client port if this server's `server.N` line includes a client
+//! address.
+//!
+//! The rewrite keeps all other lines. That includes the comments, which Apache would drop.
+//!
+//! Each file is written under a temporary name, synced and renamed. The corresponding code in Apache is
+//! `QuorumPeerConfig.writeDynamicConfig`, `editStaticConfig` and `backupOldConfig`.
+//!
+//! # Where zoo.cfg cannot be changed
+//!
+//! In containers, zoo.cfg is often in a read-only folder. The server then saves the two `zoo.cfg.dynamic.*` files in
+//! `dataDir` instead, under the same names. At startup it looks in both folders, and uses the newer configuration.
+//!
+//! If zoo.cfg is a symbolic link, the server always saves a copy of the committed configuration in `dataDir`. The
+//! reason is that the link's target may be replaced at any time. Kubernetes does this when it updates a ConfigMap.
+//!
+//! An operator may copy a data volume to another machine and start a server from it. That server must not connect to
+//! the original ensemble, so it has to detect the copy.
+//!
+//! For this purpose, each dynamic file in `dataDir` contains two member lists. The first is the saved configuration.
+//! The second holds the members that zoo.cfg listed when the file was written ([`IN_ZOO_CFG`]).
+//!
+//! At startup, the server compares both lists with the addresses in the current zoo.cfg. If neither list matches, the
+//! server treats the file as a copy and ignores it.
+//!
+//! # A crash between two operations
+//!
+//! The order of the file operations guarantees that a restart finds every configuration that this server has
+//! acknowledged, either as committed or as proposed.
+//!
+//! A server needs the addresses in its own `server.N` line to start. The committed configuration lacks that line if the
+//! server has not joined yet, or was removed. A comment in the dynamic file then stores the line ([`NOT_A_MEMBER`]).
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+
+use zoo_core::ids::ServerId;
+use zoo_core::quorum::{Member, Membership};
+use zoo_runtime::server::options::ConfigStore;
+
+use super::error::Location;
+use super::properties;
+
+/// Where reconfigurations save the membership.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConfigFiles {
+    /// The membership is saved in `dataDir`. This applies if there is no zoo.cfg, or if the command line lists the
+    /// members.
+    None,
+    /// The membership is listed in this zoo.cfg. The first reconfiguration moves it to a dynamic file.
+    Static(PathBuf),
+    /// The membership is saved in a dynamic file, to which zoo.cfg points. This variant holds the path of zoo.cfg.
+    Dynamic(PathBuf),
+}
+
+impl ConfigFiles {
+    /// The zoo.cfg that a reconfiguration may rewrite.
+    fn path(&self) -> Option<&Path> {
+        match self {
+            Self::None => None,
+            Self::Static(file) | Self::Dynamic(file) => Some(file),
+        }
+    }
+}
+
+/// Prefix of a comment in a dynamic file. The comment stores this server's own `server.N` line while this server is not
+/// in the configuration. The server still needs the addresses from that line at startup.
+const NOT_A_MEMBER: &str = "# not a member: ";
+
+/// Prefix of the comment lines in a dynamic file that hold a copy of zoo.cfg's `server.N` lines. The copy is made when
+/// the dynamic file is written. At startup, it helps to detect a data volume that came from another machine.
+const IN_ZOO_CFG: &str = "# in zoo.cfg: ";
+
+/// Base name of the dynamic files if the server has no zoo.cfg.
+const NAME_DEFAULT: &str = "zoo.cfg";
+
+/// Saves one server's committed and proposed configurations in dynamic files.
+#[derive(Debug)]
+pub(super) struct DynamicFiles {
+    /// The path of zoo.cfg, or `None` if reconfigurations must not change that file.
+    static_file: Option<PathBuf>,
+    /// The base path of the dynamic files in `dataDir`, for example `<dataDir>/zoo.cfg`. Each file's path is this path
+    /// plus a suffix.
+    in_data_dir: PathBuf,
+    /// The `server.N` lines of zoo.cfg, formatted as comments. They are appended to each dynamic file in `dataDir`, to
+    /// record what zoo.cfg said when the file was written. `is_foreign` later compares these comments with the current
+    /// zoo.cfg. That is how it detects a `dataDir` that was copied from another machine.
+    comments: String,
+    saved: Mutex<Saved>,
+}
+
+/// Describes the configurations that are saved on disk. `committed` is the version of the committed configuration, and
+/// `last_seen` is the version of the proposed one. `own` is this server's `server.N` line, from the newest
+/// configuration that lists this server.
+#[derive(Debug)]
+struct Saved {
+    own: Member,
+    committed: i64,
+    last_seen: Option<i64>,
+}
+
+/// The path of zoo.cfg with `suffix` appended.
+fn beside(static_file: &Path, suffix: &str) -> PathBuf {
+    let mut name = static_file.as_os_str().to_owned();
+    name.push(suffix);
+    name.into()
+}
+
+/// Returns the base path for dynamic configuration files that cannot be written next to zoo.cfg. The base path is
+/// `dataDir` plus the file name of zoo.cfg, for example `/data/zoo.cfg`. The caller appends a suffix to it, as in
+/// `/data/zoo.cfg.dynamic.next`.
+pub(super) fn in_data_dir(data_dir: &Path, static_file: Option<&Path>) -> PathBuf {
+    data_dir.join(static_file.and_then(Path::file_name).unwrap_or_else(|| NAME_DEFAULT.as_ref()))
+}
+
+/// The path of the file that holds the proposed configuration.
+pub(super) fn next_file(static_file: &Path) -> PathBuf {
+    beside(static_file, ".dynamic.next")
+}
+
+/// Lists the dynamic configuration files in the folder of `static_file`, each with the version from its file name.
+pub(super) fn versions(static_file: &Path) -> Vec<(i64, PathBuf)> {
+    let prefix = beside(Path::new(static_file.file_name().unwrap_or_default()), ".dynamic.");
+    let entries = fs::read_dir(folder_of(static_file)).into_iter().flatten().flatten();
+    let version = |path: PathBuf| {
+        let name = path.file_name()?.to_str()?;
+        let version = i64::from_str_radix(name.strip_prefix(prefix.to_str()?)?, 16).ok()?;
+        Some((version, path))
+    };
+    entries.filter_map(|entry| version(entry.path())).collect()
+}
+
+/// Whether this dynamic configuration file came with a volume that was copied from another machine. The file lists two
+/// sets of members: those of the saved configuration, and those that zoo.cfg had when the file was written. The file
+/// counts as copied if the addresses in the current zoo.cfg match neither set.
+pub(super) fn is_foreign(file: &Path, my_id: ServerId, in_zoo_cfg: &Membership) -> bool {
+    let Ok(text) = fs::read_to_string(file) else { return false };
+    let before: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix(IN_ZOO_CFG)).collect();
+    let has_moved = |text: &str| Membership::parse_text(text).is_ok_and(|other| in_zoo_cfg.has_moved(my_id, &other));
+    has_moved(&before.join("\n")) && has_moved(&text)
+}
+
+/// Returns the key and value of this server's own `server.N` line, if the dynamic file stores that line in a comment.
+/// The file has such a comment (`# not a member:`) only while this server is not part of the configuration.
+pub(super) fn own_line(file: &Path) -> Option<(String, String)> {
+    let bytes = fs::read(file).ok()?;
+    let text = String::from_utf8_lossy(&bytes);
+    let (key, value) = text.lines().find_map(|line| line.strip_prefix(NOT_A_MEMBER))?.split_once('=')?;
+    Some((key.to_owned(), value.to_owned()))
+}
+
+impl DynamicFiles {
+    /// Creates the store at startup. `committed` is the committed configuration, and `last_seen` is the proposed one.
+    /// `own` is this server's `server.N` line, taken from one of the two. If neither lists this server, the line comes
+    /// from an earlier configuration.
+    pub(super) fn new(
+        files: &ConfigFiles,
+        data_dir: &Path,
+        own: Member,
+        committed: &Membership,
+        last_seen: Option<&Membership>,
+        in_zoo_cfg: Option<&Membership>,
+    ) -> Self {
+        let members = in_zoo_cfg.map(Membership::to_text).unwrap_or_default();
+        let members = members.lines().filter(|line| line.starts_with("server."));
+        let comments = members.map(|line| format!("\n{IN_ZOO_CFG}{line}")).collect();
+        let static_file = files.path().map(Path::to_owned);
+        let last_seen = last_seen.map(|last_seen| last_seen.version);
+        let saved = Saved { own, committed: committed.version, last_seen };
+        let in_data_dir = in_data_dir(data_dir, static_file.as_deref());
+        Self { static_file, in_data_dir, comments, saved: Mutex::new(saved) }
+    }
+
+    fn save_last_seen(&self, last_seen: &Membership) -> Result<(), String> {
+        let text = lines_of(last_seen, true);
+        self.save_somewhere(|static_file, is_zoo_cfg| {
+            let comments = if is_zoo_cfg { "" } else { &self.comments };
+            write(&next_file(static_file), format!("{text}{comments}").as_bytes())
+        })
+        .map(drop)
+    }
+
+    /// Removes the file of the proposed configuration. A failure is only logged, because a leftover file does little
+    /// harm. At worst, the server loads the outdated proposal at its next start. It then requires a quorum in both the
+    /// committed and the proposed configuration, until it learns which one applies.
+    fn forget_last_seen(&self) {
+        for static_file in self.static_file.iter().chain([&self.in_data_dir]) {
+            let file = next_file(static_file);
+            match remove(&file) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    tracing::warn!(
+                        target: "ensemble",
+                        file = %file.display(), %error,
+                        "cannot remove an outdated reconfig file; the server may load it at the next start. Delete \
+                         the file manually"
+                    );
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn save_committed(&self, membership: &Membership, own: &mut Member) -> Result<(), String> {
+        let is_member = membership.members.get(&own.id).map(|member| own.clone_from(member)).is_some();
+        let mut text = lines_of(membership, false);
+        if !is_member {
+            text.push_str(&format!("\n{NOT_A_MEMBER}server.{}={}", own.id.0, own));
+        }
+        let dynamic = |static_file: &Path| beside(static_file, &format!(".dynamic.{:x}", membership.version));
+        let unchanged = self.save_somewhere(|static_file, is_zoo_cfg| {
+            let file = dynamic(static_file);
+            if !is_zoo_cfg {
+                return write(&file, format!("{text}{}", self.comments).as_bytes());
+            }
+            write(&file, text.as_bytes())?;
+            point_to(static_file, &file, is_member.then_some(&*own))
+        })?;
+        let copy = dynamic(&self.in_data_dir);
+        if let Some(reason) = unchanged {
+            tracing::warn!(
+                target: "ensemble",
+                file = %copy.display(), reason,
+                "cannot save the dynamic configuration next to zoo.cfg, saved it in dataDir instead; the server will \
+                 read it from there on restart"
+            );
+        } else if self.static_file.as_deref().is_some_and(Path::is_symlink)
+            && let Err(error) = write(&copy, format!("{text}{}", self.comments).as_bytes())
+        {
+            tracing::warn!(
+                target: "ensemble",
+                %error,
+                "cannot back up the dynamic configuration file to dataDir. Its only copy is in the folder that the \
+                 zoo.cfg symlink points into; do not replace that folder"
+            );
+        }
+        let is_beside = self.static_file.as_ref() == Some(&self.in_data_dir);
+        let older = versions(&self.in_data_dir).into_iter().filter(|(version, _)| *version < membership.version);
+        for (_, file) in older.filter(|_| !is_beside) {
+            // A failure is harmless: the next start ignores this file, because a newer configuration exists.
+            let _ = remove(&file);
+        }
+        Ok(())
+    }
+
+    /// Calls `save` to write into the folder of zoo.cfg. If that fails, calls `save` again to write into `dataDir`.
+    /// Returns `Ok(None)` if the first attempt succeeded. After a fallback to `dataDir`, returns `Ok(Some(reason))`
+    /// with the reason for the fallback.
+    ///
+    /// The second argument of `save` says whether `save` may change zoo.cfg. It is true only for the first attempt.
+    fn save_somewhere(&self, save: impl Fn(&Path, bool) -> Result<(), String>) -> Result<Option<String>, String> {
+        let reason = match self.static_file.as_deref().map(|zoo_cfg| save(zoo_cfg, true)) {
+            Some(Ok(())) => return Ok(None),
+            Some(Err(reason)) => reason,
+            None => "zoo.cfg does not define the members".to_owned(),
+        };
+        save(&self.in_data_dir, false).map_err(|error| format!("{reason}; {error}"))?;
+        Ok(Some(reason))
+    }
+}
+
+impl ConfigStore for DynamicFiles {
+    fn save(&self, committed: &Membership, last_seen: Option<&Membership>) -> Result<(), String> {
+        let mut saved = self.saved.lock().unwrap_or_else(PoisonError::into_inner);
+        // Save the proposed configuration (`last_seen`) before the committed one. If the server crashes between the two
+        // writes, it then still knows both configurations when it restarts.
+        let version = last_seen.map(|last_seen| last_seen.version);
+        if let Some(last_seen) = last_seen
+            && version != saved.last_seen
+        {
+            self.save_last_seen(last_seen)?;
+            saved.last_seen = version;
+        }
+        if committed.version > saved.committed {
+            self.save_committed(committed, &mut saved.own)?;
+            saved.committed = committed.version;
+        }
+        if version.is_none() {
+            self.forget_last_seen();
+            saved.last_seen = None;
+        }
+        Ok(())
+    }
+}
+
+/// Edits zoo.cfg so that it names `dynamic` as its dynamic configuration file. `own` is this server's `server.N` line
+/// in `dynamic`.
+fn point_to(static_file: &Path, dynamic: &Path, own: Option<&Member>) -> Result<(), String> {
+    let erase = Erase {
+        client: own.is_some_and(|own| own.client.is_some()),
+        secure_client: own.is_some_and(|own| own.secure_client.is_some()),
+    };
+    let place = Location::File(static_file.to_owned());
+    let bytes = fs::read(static_file).map_err(|error| format!("{place}: cannot be read: {error}"))?;
+    let dynamic = fs::canonicalize(dynamic).map_err(|error| format!("{}: {error}", dynamic.display()))?;
+    let edited = edit_static(&bytes, &dynamic, erase).map_err(|error| format!("{place}: {error}"))?;
+    write(static_file, &edited)
+}
+
+/// The client port lines to remove from zoo.cfg, because the dynamic configuration replaces them.
+#[derive(Clone, Copy)]
+struct Erase {
+    client: bool,
+    secure_client: bool,
+}
+
+impl Erase {
+    fn erases(self, key: &str) -> bool {
+        ["server.", "group", "weight", "dynamicConfigFile", "peerType"].iter().any(|prefix| key.starts_with(prefix))
+            && !matches!(key, "server.principal" | "server.realm")
+            || self.client && matches!(key, "clientPort" | "clientPortAddress")
+            || self.secure_client && matches!(key, "secureClientPort" | "secureClientPortAddress")
+    }
+}
+
+/// Returns the contents of zoo.cfg with the member lines removed and the path of the dynamic file added.
+fn edit_static(bytes: &[u8], dynamic: &Path, erase: Erase) -> Result<Vec<u8>, properties::MalformedEscape> {
+    let mut lines = natural_lines(bytes);
+    for entry in properties::parse(bytes)? {
+        if erase.erases(entry.key.trim()) {
+            for line in lines.iter_mut().take(entry.last_line).skip(entry.line - 1) {
+                *line = &[];
+            }
+        }
+    }
+    let mut edited = lines.concat();
+    if !edited.is_empty() && !edited.ends_with(b"\n") && !edited.ends_with(b"\r") {
+        edited.push(b'\n');
+    }
+    edited.extend_from_slice(format!("dynamicConfigFile={}\n", escaped(&dynamic.to_string_lossy())).as_bytes());
+    Ok(edited)
+}
+
+/// Splits a file into lines, keeping the line endings.
+fn natural_lines(mut bytes: &[u8]) -> Vec<&[u8]> {
+    let mut lines = Vec::new();
+    while let Some(end) = bytes.iter().position(|&byte| byte == b'\n' || byte == b'\r') {
+        let len = end + if bytes[end..].starts_with(b"\r\n") { 2 } else { 1 };
+        lines.push(&bytes[..len]);
+        bytes = &bytes[len..];
+    }
+    if !bytes.is_empty() {
+        lines.push(bytes);
+    }
+    lines
+}
+
+/// Formats a configuration as Apache does, with the lines in lexical order. `with_version` adds the `version=` line.
+/// The `.next` file needs that line, because its name does not contain the version.
+fn lines_of(membership: &Membership, with_version: bool) -> String {
+    let text = membership.to_text();
+    let mut lines: Vec<String> =
+        text.lines().filter(|line| with_version || !line.starts_with("version=")).map(escaped).collect();
+    lines.sort_unstable();
+    lines.join("\n")
+}
+
+/// Escapes a value for a Properties file.
+fn escaped(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    let mut units = [0; 2];
+    for letter in text.chars() {
+        match letter {
+            '\\' => escaped.push_str("\\\\"),
+            ' '..='~' => escaped.push(letter),
+            other => other.encode_utf16(&mut units).iter().for_each(|unit| escaped.push_str(&format!("\\u{unit:04x}"))),
+        }
+    }
+    escaped
+}
+
+/// Replaces a file atomically and durably. Preserves symbolic links and permissions.
+fn write(file: &Path, bytes: &[u8]) -> Result<(), String> {
+    let problem = |what: &str, error: io::Error| format!("{}: cannot be {what}: {error}", file.display());
+    let real = fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
+    let beside = beside(&real, ".tmp");
+    let mut written = operation(|| File::create(&beside)).map_err(|error| problem("written", error))?;
+    if let Ok(about) = fs::metadata(&real) {
+        written.set_permissions(about.permissions()).map_err(|error| problem("written", error))?;
+    }
+    operation(|| written.write_all(bytes)).map_err(|error| problem("written", error))?;
+    operation(|| written.sync_all()).map_err(|error| problem("synced", error))?;
+    operation(|| fs::rename(&beside, &real)).map_err(|error| problem("replaced", error))?;
+    sync_folder_of(&real).map_err(|error| problem("synced", error))
+}
+
+/// Removes a file, durably.
+fn remove(file: &Path) -> io::Result<()> {
+    operation(|| fs::remove_file(file))?;
+    sync_folder_of(file)
+}
+
+fn folder_of(file: &Path) -> &Path {
+    file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
+}
+
+fn sync_folder_of(file: &Path) -> io::Result<()> {
+    operation(|| File::open(folder_of(file)).and_then(|folder| folder.sync_all()))
+}
+
+/// Every file change goes through here, so that tests can simulate a crash between any two changes.
+fn operation<T>(change: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    #[cfg(test)]
+    tests::may_go_on()?;
+    change()
+}
+
+/// Copies zoo.cfg before a reconfiguration removes its member lines.
+pub(super) fn back_up(static_file: &Path) -> Result<(), String> {
+    let bytes = fs::read(static_file).map_err(|error| format!("{}: cannot be read: {error}", static_file.display()))?;
+    write(&beside(static_file, ".bak"), &bytes)
+}
+
+#[cfg(test)]
+mod tests;

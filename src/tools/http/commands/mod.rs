@@ -1,0 +1,88 @@
+//! Serves Apache's admin commands over HTTP at `admin.commandURL` (Apache's `JettyAdminServer.CommandServlet`).
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `queries` | the commands that report the status or reset statistics |
+//! | `observers` | the statistics of observers since their last reset |
+//! | `access` | rejects cross-site requests, and authorizes `snapshot` and `restore` |
+//! | `rate_limit` | the interval between two snapshots or restores |
+//! | `snapshot`, `restore` | send and replace the whole tree |
+//! | `reply` | the HTTP responses |
+//! | `state` | what the commands remember between requests |
+
+mod access;
+mod observers;
+mod queries;
+mod rate_limit;
+mod reply;
+mod restore;
+mod snapshot;
+pub(super) mod state;
+
+use std::sync::Arc;
+
+use hyper::header::{ALLOW, AUTHORIZATION};
+use hyper::{Method, StatusCode};
+use zoo_runtime::admin::command::{self, Command};
+
+use self::reply::Refusal;
+use super::context::Context;
+use super::exchange::{Body, Peer, Request, Response, WithHeader, empty, method_not_allowed};
+
+/// The allowed HTTP methods, as Apache's Jetty server lists them. The list names TRACE although TRACE is forbidden.
+const METHODS: &str = "GET, HEAD, POST, TRACE, OPTIONS";
+
+/// Extracts the command name from `path`. The name is empty for the index page. Returns `None` if the path is not below
+/// `base`.
+pub(super) fn name_in<'a>(path: &'a str, base: &str) -> Option<&'a str> {
+    let rest = path.strip_prefix(base)?;
+    rest.strip_prefix('/').or_else(|| rest.is_empty().then_some(rest))
+}
+
+/// Handles a request for the command `name`.
+pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, name: &str, request: Request) -> Response {
+    match *request.method() {
+        Method::GET | Method::HEAD | Method::POST => {}
+        Method::OPTIONS => return empty(StatusCode::OK).with_header(ALLOW, METHODS),
+        _ => return method_not_allowed(METHODS),
+    }
+    if name.is_empty() {
+        let index = command::index(&context.options.command_path);
+        return Response::new(Body::Whole(index.into()));
+    }
+    let Some(command) = Command::parse(name) else {
+        return reply::refusal(StatusCode::OK, name, &format!("Unknown command: {name}"));
+    };
+    if command.has_effect() && access::is_cross_site(request.headers()) {
+        return reply::refusal(StatusCode::FORBIDDEN, name, "Cross-site requests cannot run this command");
+    }
+    run(context, peer, command, request).await.unwrap_or_else(|refusal| refusal.response(name))
+}
+
+async fn run(context: &Arc<Context>, peer: &Peer, command: Command, request: Request) -> reply::Result {
+    if matches!(command, Command::Snapshot | Command::Restore) {
+        let has_credentials = request.headers().contains_key(AUTHORIZATION);
+        // Report "not serving" with status 503, although Apache uses 200. With status 200, a backup script would save
+        // the error message as if it were a snapshot.
+        let adjust = |refusal| match refusal {
+            Refusal::NotServing if has_credentials => Refusal::CannotTransfer,
+            refusal => refusal,
+        };
+        transfer(context, peer, command, request).await.map_err(adjust)
+    } else if request.method() == Method::POST {
+        Ok(method_not_allowed("GET, HEAD"))
+    } else {
+        queries::run(context, command, request).await
+    }
+}
+
+/// Runs `snapshot` or `restore`.
+async fn transfer(context: &Arc<Context>, peer: &Peer, command: Command, request: Request) -> reply::Result {
+    let audit = access::authorize(context, peer, command, request.headers()).await?;
+    match (command, request.method() == Method::POST) {
+        (Command::Restore, true) => restore::run(context, peer, request, audit).await,
+        (Command::Restore, false) => Ok(method_not_allowed("POST")),
+        (_, true) => Ok(method_not_allowed("GET, HEAD")),
+        (_, false) => snapshot::run(context, peer, request, audit).await,
+    }
+}

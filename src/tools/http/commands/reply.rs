@@ -1,0 +1,86 @@
+//! The HTTP responses of the admin commands.
+
+use hyper::StatusCode;
+use zoo_core::replica::message::Standing;
+use zoo_runtime::admin::command::{self, Command, NOT_SERVING};
+use zoo_runtime::server::Observation;
+use zoo_runtime::server::inspector::Unavailable;
+
+use crate::http::exchange::{JSON, Response, whole};
+
+pub(super) type Result<T = Response> = std::result::Result<T, Refusal>;
+
+/// Why a command did not run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Refusal {
+    NotServing,
+    /// Like `NotServing`, but sent with status 503 instead of 200. It is used for `snapshot` and `restore`, so that a
+    /// script does not mistake the error for success.
+    CannotTransfer,
+    /// The server does not report its status in time.
+    Unresponsive,
+    TooLarge,
+    NoCredentials,
+    NotAuthenticated,
+    /// The request came through a proxy, so its address or certificate does not identify the user.
+    Proxied,
+    /// The request uses the `ip` authentication scheme, but its `Host` header does not name this server. An attacker's
+    /// web page may have sent the request through a user's browser (DNS rebinding). The request would then come from
+    /// the user's IP address, so the server does not trust that address.
+    UnknownHost,
+    NotAuthorized,
+}
+
+impl Refusal {
+    /// The HTTP response for this refusal. `name` is the command's name or alias, as given in the request.
+    pub(super) fn response(self, name: &str) -> Response {
+        let (status, error) = match self {
+            Self::NotServing => (StatusCode::OK, NOT_SERVING),
+            Self::CannotTransfer => (StatusCode::SERVICE_UNAVAILABLE, NOT_SERVING),
+            Self::Unresponsive => (StatusCode::SERVICE_UNAVAILABLE, "The server is overloaded or stuck"),
+            Self::TooLarge => (StatusCode::SERVICE_UNAVAILABLE, "The response would not fit in memory"),
+            Self::NoCredentials => (StatusCode::UNAUTHORIZED, "Auth info is missing for the command"),
+            Self::NotAuthenticated => (StatusCode::UNAUTHORIZED, "Not authenticated"),
+            Self::Proxied => (
+                StatusCode::UNAUTHORIZED,
+                "Not authenticated: the schemes ip and x509 do not work through a proxy. Use digest",
+            ),
+            Self::UnknownHost => (
+                StatusCode::UNAUTHORIZED,
+                "Not authenticated: to prevent DNS rebinding, the scheme ip works only under known host names. Use the \
+                 server's IP address, or add the name to admin.console.hosts",
+            ),
+            Self::NotAuthorized => (
+                StatusCode::FORBIDDEN,
+                "Not authorized: log in as the super user (DigestAuthenticationProvider.superDigest). Or set \
+                 admin.snapshot.enabled=true or admin.restore.enabled=true, and give this identity its own entry with \
+                 all permissions in the ACL of /. Neither world:anyone nor skipACL grants access",
+            ),
+        };
+        refusal(status, name, error)
+    }
+}
+
+impl From<Unavailable> for Refusal {
+    fn from(reason: Unavailable) -> Self {
+        match reason {
+            Unavailable::Starting | Unavailable::Stopping => Self::NotServing,
+            Unavailable::Unresponsive => Self::Unresponsive,
+            Unavailable::TooLarge => Self::TooLarge,
+        }
+    }
+}
+
+/// Fails if the command needs a leader and the member has none. As in Apache, the check passes even on a leader that
+/// accepts no clients (`leaderServes=no`).
+pub(super) fn check_serving(command: Command, observation: &Observation) -> Result<()> {
+    if command.needs_serving() && observation.standing == Standing::Looking { Err(Refusal::NotServing) } else { Ok(()) }
+}
+
+pub(super) fn ok(body: String) -> Response {
+    whole(StatusCode::OK, JSON, body)
+}
+
+pub(super) fn refusal(status: StatusCode, name: &str, error: &str) -> Response {
+    whole(status, JSON, command::refusal(name, error))
+}

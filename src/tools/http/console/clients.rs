@@ -1,0 +1,174 @@
+//! The web console's API for listing sessions, connections and watches. The admin commands `connections`, `dump` and
+//! `watches` show the same data.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
+use zoo_core::ids::SessionId;
+use zoo_core::tree::View;
+use zoo_core::watch::WatchCounts;
+use zoo_runtime::admin::FourLetterCommand;
+use zoo_runtime::admin::status::ConnectionStatus;
+use zoo_runtime::rt::clock;
+use zoo_runtime::server::inspector::Unavailable;
+use zoo_runtime::server::{Findings, Survey};
+
+use super::paging::{Paging, shortened};
+use super::reply::{Failure, Reply, ok};
+use super::report::parse_hex;
+use crate::http::context::Context;
+use crate::http::exchange::{Request, parameter};
+
+/// How long the shards may take for a survey, which is a query for their sessions, connections or watches.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Sets the pause between two surveys. The pause is this factor times the duration of the previous survey, but at most
+/// [`PAUSE_MAX`].
+const PAUSE_FACTOR: u32 = 10;
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// The console runs this four-letter command to get the current tree. The server collects a status for every command,
+/// and that status always includes the tree. `gtmk` is a cheap choice, because it does not query the shards.
+pub(super) const TREE_ONLY: FourLetterCommand = FourLetterCommand::Gtmk;
+
+/// One row of the session list. It shows a session with its connection, a session without a connection to this server,
+/// or a connection that has no session yet.
+struct Row {
+    session: SessionId,
+    /// The session's connection, or `None` if the session is not connected to this server.
+    connection: Option<ConnectionStatus>,
+    watches: u32,
+    ephemerals: usize,
+}
+
+/// `GET sessions?filter=&sort=&offset=`: this server's connections, and all other sessions that own ephemerals.
+pub(super) async fn sessions(context: &Context, request: &Request) -> Reply {
+    let paging = Paging::of(request);
+    let weight: fn(&Row) -> u64 = match parameter(request, "sort").as_deref() {
+        Some("watches") => |row| row.watches.into(),
+        Some("ephemerals") => |row| row.ephemerals as u64,
+        Some("queued") => |row| row.connection.as_ref().map_or(0, |connection| connection.queued),
+        _ => |row| row.connection.as_ref().map_or(0, |connection| connection.received),
+    };
+    let rank = move |row: &Row| (Reverse(weight(row)), row.session, row.connection.as_ref().map(|own| own.peer));
+    survey(context, Survey::Connections, move |findings, tree| {
+        let mut rows = rows(findings, tree);
+        rows.retain(|row| paging.filter.is_empty() || row.matches(&paging.filter));
+        paging.page(rows, |one, other| rank(one).cmp(&rank(other)), Row::to_json)
+    })
+    .await
+}
+
+/// Handles `GET session?id=&list=&filter=&offset=`. By default, it lists the ephemeral znodes of one session. With
+/// `list=watches`, it lists the session's watches instead.
+pub(super) async fn session(context: &Context, request: &Request) -> Reply {
+    let id = parameter(request, "id").and_then(|id| parse_hex(&id)).filter(|id| *id != 0).map(SessionId);
+    let (id, paging) = (id.ok_or_else(|| Failure::invalid("The session id is not valid."))?, Paging::of(request));
+    if parameter(request, "list").as_deref() == Some("watches") {
+        return survey(context, Survey::WatchesOf(id), move |findings, _| {
+            let paths = findings.paths.iter().filter(|(path, _)| path.contains(&paging.filter));
+            watch_page(&paging, paths.map(|(path, counts)| (&**path, *counts)).collect(), findings.is_partial)
+        })
+        .await;
+    }
+    let page = context.observe(TREE_ONLY, move |observation| {
+        let paths = observation.version.ephemerals(id).filter(|path| path.contains(&paging.filter));
+        ok(&paging.page(paths.collect(), Ord::cmp, |path: &&str| json!({ "path": shortened(path) })))
+    });
+    Ok(page.await?)
+}
+
+/// `GET watches?filter=&offset=`: the watched paths, those with the most watches first.
+pub(super) async fn watches(context: &Context, request: &Request) -> Reply {
+    let paging = Paging::of(request);
+    survey(context, Survey::Watches(paging.filter.clone()), move |findings, _| {
+        let mut paths = BTreeMap::<&str, WatchCounts>::new();
+        findings.paths.iter().for_each(|(path, counts)| paths.entry(path).or_default().merge(counts));
+        watch_page(&paging, paths, findings.is_partial)
+    })
+    .await
+}
+
+fn watch_page(paging: &Paging, paths: BTreeMap<&str, WatchCounts>, is_partial: bool) -> Value {
+    type Watched<'a> = (&'a str, WatchCounts);
+    let order = |one: &Watched<'_>, other: &Watched<'_>| other.1.total().cmp(&one.1.total()).then(one.0.cmp(other.0));
+    let row = |(path, counts): &Watched<'_>| {
+        let WatchCounts { data, child, persistent, recursive } = counts;
+        json!({ "path": shortened(path), "data": data, "child": child, "persistent": persistent, "recursive": recursive })
+    };
+    let mut page = paging.page(paths.into_iter().collect(), order, row);
+    page["isPartial"] = is_partial.into();
+    page
+}
+
+/// Collects a listing from the shards (a survey), then renders the result on a worker thread. Only one survey runs at a
+/// time, so this function first waits for earlier surveys.
+async fn survey(
+    context: &Context,
+    survey: Survey,
+    render: impl FnOnce(Findings, &View) -> Value + Send + 'static,
+) -> Reply {
+    let turn = context.console.surveys.clone().lock_owned().await;
+    let inspector = context.inspector()?;
+    let (reply, answer) = tokio::sync::oneshot::channel();
+    // Run the survey in a separate task, which owns the lock. If the HTTP client disconnects, this function is
+    // canceled, but the task keeps the lock. So a client cannot start the next survey early by disconnecting.
+    tokio::spawn(async move {
+        let begun = clock::now();
+        let run = async {
+            let findings = inspector.survey(&survey).await?;
+            let gathering = inspector.gather(TREE_ONLY).await?;
+            let worker = tokio::task::spawn_blocking(move || ok(&render(findings, &gathering.finish().version)));
+            worker.await.map_err(|_| Unavailable::Stopping)
+        };
+        drop(reply.send(timeout(SURVEY_TIMEOUT, run).await.unwrap_or(Err(Unavailable::Unresponsive))));
+        sleep((clock::now().since(begun) * PAUSE_FACTOR).min(PAUSE_MAX)).await;
+        drop(turn);
+    });
+    Ok(answer.await.unwrap_or(Err(Unavailable::Stopping))?)
+}
+
+fn rows(findings: Findings, tree: &View) -> Vec<Row> {
+    let row = |session, connection, watches| Row {
+        session,
+        connection,
+        watches,
+        ephemerals: tree.ephemeral_count_of(session),
+    };
+    let connected = findings.connections.into_iter().map(|(connection, watches)| {
+        row(connection.session.as_ref().map_or(SessionId::NONE, |session| session.id), Some(connection), watches)
+    });
+    let mut rows: Vec<_> = connected.collect();
+    let here: BTreeSet<_> = rows.iter().map(|row| row.session).collect();
+    rows.extend(
+        tree.ephemeral_sessions().filter(|session| !here.contains(session)).map(|session| row(session, None, 0)),
+    );
+    rows
+}
+
+impl Row {
+    fn matches(&self, text: &str) -> bool {
+        self.session.to_string().contains(text)
+            || self.connection.as_ref().is_some_and(|connection| connection.peer.to_string().contains(text))
+    }
+
+    fn to_json(&self) -> Value {
+        let connection = self.connection.as_ref();
+        let session = connection.and_then(|connection| connection.session.as_ref());
+        json!({
+            "session": (self.session != SessionId::NONE).then(|| self.session.to_string()),
+            "address": connection.map(|connection| connection.peer.to_string()),
+            "requests": connection.map(|connection| connection.received),
+            "queued": connection.map(|connection| connection.queued),
+            "established": connection.map(|connection| connection.accepted.0),
+            "timeoutMs": session.map(|session| session.timeout_ms),
+            "lastOperation": session.and_then(|session| session.last_op?.name()),
+            "latencyMaxUs": session.map(|session| session.latency.max()),
+            "watches": connection.map(|_| self.watches),
+            "ephemerals": self.ephemerals,
+        })
+    }
+}

@@ -1,0 +1,170 @@
+//! Builds two responses for the web console: the overview and this server's report. The web page in the browser polls
+//! the overview. The other members poll the report for their own consoles.
+
+use std::time::Duration;
+
+use hyper::StatusCode;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+use zoo_core::quorum::Membership;
+use zoo_core::replica::message::{EnsembleReport, LearnerReport, Standing};
+use zoo_runtime::admin::health::{Health, State};
+use zoo_runtime::admin::version::VERSION;
+use zoo_runtime::rt::clock;
+use zoo_runtime::server::Reading;
+
+use super::ensemble::{Evidence, MemberState};
+use super::history::{Range, Sample};
+use super::peers::{OwnPorts, Target};
+use super::reply::{Failure, Reply, ok};
+use super::report::{Learner, Report, Role};
+use super::sampler;
+use super::state::lock;
+use super::verdict::Verdict;
+use crate::http::context::Context;
+use crate::http::exchange::{JSON, Request, parameter, whole};
+
+/// How long the handler waits for the probes that it has sent to other members. If a probe takes longer, its result
+/// appears in a later response.
+const PROBE_WAIT: Duration = Duration::from_millis(300);
+
+/// After a slow log sync, the console reports the disk as slow for this long.
+const SLOW_DISK_PERIOD: Duration = Duration::from_secs(300);
+
+/// `GET member`: this server's own report. It never probes other members.
+pub(super) async fn member(context: &Context) -> Reply {
+    let sample = sampler::recent(context).await?;
+    Ok(ok(&own_report(context, &sample)?.to_json()))
+}
+
+/// Handles `GET overview?range=hour&since=AT`. The response holds the state of the ensemble, and the data points for
+/// the console's charts. It includes only the points that are newer than the time `since`.
+pub(super) async fn overview(context: &Context, request: &Request) -> Reply {
+    let range = match parameter(request, "range").as_deref() {
+        Some("hour") => Range::Hour,
+        Some("minutes") => Range::Minutes,
+        _ => Range::Live,
+    };
+    let since = parameter(request, "since").and_then(|since| since.parse().ok()).unwrap_or(0);
+    let sample = sampler::recent(context).await?;
+    let reading = &sample.reading;
+    let members = match &reading.ensemble {
+        Some((report, membership)) => members(context, &sample, report, membership).await?,
+        None => {
+            let host = reading.about.told.environment.host_name.clone().unwrap_or_default();
+            let report = own_report(context, &sample)?;
+            vec![MemberState { host, report, is_self: true, is_running: true, ..MemberState::default() }]
+        }
+    };
+    let verdict = Verdict::of(&members, reading.ensemble.as_ref().map(|(_, membership)| membership));
+    let history = lock(&context.console.history);
+    let state = json!({
+        "at": sample.at.as_millis(),
+        "wall": sample.wall.0,
+        "verdict": verdict.to_json(),
+        "server": server(reading),
+        "members": members.iter().map(MemberState::to_json).collect::<Vec<_>>(),
+        "events": history.events(),
+    });
+    Ok(whole(StatusCode::OK, JSON, format!("{{\"state\":{state},\"points\":{}}}", history.points(range, since))))
+}
+
+fn server(reading: &Reading) -> Value {
+    json!({
+        // The page uses this time to detect a restart of the server. When the time changes, the page discards the
+        // metrics that it has collected.
+        "startedAt": reading.about.started.as_millis(),
+        "isStandalone": reading.ensemble.is_none(),
+        "electionMs": reading.ensemble.as_ref().and_then(|(report, _)| report.election_ms),
+        "znodes": reading.znodes,
+        "ephemerals": reading.ephemerals,
+        "dataBytes": reading.data_bytes,
+        "sessions": reading.sessions,
+        "connections": reading.connections,
+        "watches": reading.watches,
+        "outstanding": reading.outstanding,
+    })
+}
+
+/// Returns the state of each member, based on the results of probes (status requests to other members). Also starts the
+/// probes that are due.
+async fn members(
+    context: &Context,
+    sample: &Sample,
+    report: &EnsembleReport,
+    membership: &Membership,
+) -> Result<Vec<MemberState>, Failure> {
+    let (peers, own_id) = (&context.console.peers, sample.reading.id);
+    let (own, probed) = (own_report(context, sample)?, peers.results());
+    let evidence =
+        Evidence { membership, own_id, own: &own, leader: report.leader, contacts: &report.contacts, probed: &probed };
+    let ports = OwnPorts {
+        client: Some(sample.reading.client_port).filter(|port| *port != 0),
+        admin: context.options.admin.as_ref().map(|admin| admin.address.port()),
+    };
+    peers.retain(membership);
+    let mut probes = Vec::new();
+    for member in membership.members.values().filter(|member| member.id != own_id) {
+        let mut target = Target::of(member, membership, ports, context.options.console.policy.members.get(&member.id));
+        target.election.take_if(|_| report.contacts.contains(&member.id));
+        probes.extend(peers.probe(member.id, target, evidence.committed()));
+    }
+    let all_ended = async {
+        for probe in probes {
+            let _ = probe.await;
+        }
+    };
+    let _ = timeout(PROBE_WAIT, all_ended).await;
+    // Read this server's zxid only after the other members have been probed. If it were read earlier, this server would
+    // seem to lag behind the leader.
+    let (probed, own) = (peers.results(), own_report(context, sample)?);
+    Ok(Evidence { own: &own, probed: &probed, ..evidence }.members())
+}
+
+fn own_report(context: &Context, sample: &Sample) -> Result<Report, Failure> {
+    let reading = &sample.reading;
+    let ensemble = reading.ensemble.as_ref().map(|(report, _)| report);
+    let health = context.inspector()?.health();
+    let role = match reading.standing {
+        Standing::Looking if health.state == State::Synchronizing => Role::Syncing,
+        Standing::Standalone => Role::Standalone,
+        Standing::Looking => Role::Looking,
+        Standing::ReadOnly => Role::ReadOnly,
+        Standing::Leading => Role::Leader,
+        Standing::Following => Role::Follower,
+        Standing::Observing => Role::Observer,
+    };
+    let slow_sync_at = lock(&context.console.history).slow_sync_at;
+    Ok(Report {
+        role,
+        version: Some(format!("zoo-server {VERSION}")),
+        zxid: health.zxid,
+        connections: Some(reading.connections),
+        znodes: Some(reading.znodes),
+        id: Some(reading.id),
+        epoch: ensemble.map(|report| u64::from(report.epoch.0)),
+        elections: ensemble.map(|report| report.elections),
+        uptime_ms: Some(clock::now().since(reading.about.started).as_millis() as u64),
+        disk: sample.disk,
+        is_disk_slow: slow_sync_at.is_some_and(|at| sample.at.since(at) < SLOW_DISK_PERIOD),
+        warnings: warnings(health),
+        learners: ensemble.filter(|_| role == Role::Leader).map(|report| report.learners.iter().map(learner).collect()),
+    })
+}
+
+/// Returns the problems that the health checks have found. Omits any health state that is already clear from the
+/// member's role, such as a running election.
+fn warnings(health: Health) -> Vec<String> {
+    use State::{DiskHanging, LeaderRefused, LeaseExpired, Stuck, Unresponsive};
+    let is_abnormal = matches!(health.state, DiskHanging | LeaderRefused | LeaseExpired | Stuck | Unresponsive);
+    is_abnormal.then(|| health.state.reason().to_owned()).into_iter().chain(health.warnings).collect()
+}
+
+fn learner(report: &LearnerReport) -> Learner {
+    let role = match (report.is_synced, report.is_observer) {
+        (false, _) => Role::Syncing,
+        (true, false) => Role::Follower,
+        (true, true) => Role::Observer,
+    };
+    Learner { id: report.server, role, lag: (role == Role::Follower).then_some(report.lag) }
+}

@@ -1,0 +1,87 @@
+//! Fetches another member's status for the web console, with a timeout and a limit on the response size.
+
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+use zoo_core::quorum::HostPort;
+use zoo_runtime::rt::{limits, resolver};
+
+use super::options::Endpoint;
+use super::report::Report;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Longer responses are truncated. For comparison, the report of a leader with 255 learners is 12 KiB long.
+const RESPONSE_BYTES_MAX: u64 = 32 << 10;
+
+/// Why a member gave no report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Miss {
+    /// Nothing listens on the port.
+    Refused,
+    /// The name does not resolve, or the host does not answer.
+    Unreachable,
+    /// The port accepted the connection but sent no response in time.
+    Silent,
+    /// The response was not a report.
+    Unintelligible,
+}
+
+/// Requests a status report from the member at `endpoint`.
+pub(super) async fn ask(endpoint: &Endpoint) -> Result<Report, Miss> {
+    let report = match endpoint {
+        Endpoint::Client(address) => Report::from_srvr(&exchange(address, "srvr").await?),
+        Endpoint::Admin(address) => {
+            // Use HTTP/1.0, so that the member sends its response without chunked encoding and then closes the
+            // connection.
+            let request = format!("GET /console/api/member HTTP/1.0\r\nHost: {address}\r\n\r\n");
+            let response = exchange(address, &request).await?;
+            let body = response.split_once("\r\n\r\n").and_then(|(_, body)| serde_json::from_str(body).ok());
+            body.as_ref().and_then(Report::from_json)
+        }
+    };
+    report.ok_or(Miss::Unintelligible)
+}
+
+/// Connects to a port.
+pub(super) async fn connect(address: &HostPort) -> Result<TcpStream, Miss> {
+    let addresses = resolve(address).await.map_err(|_| Miss::Unreachable)?;
+    match timeout(CONNECT_TIMEOUT, TcpStream::connect(addresses.as_slice())).await {
+        Ok(Ok(stream)) => Ok(stream),
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Err(Miss::Refused),
+        Ok(Err(_)) | Err(_) => Err(Miss::Unreachable),
+    }
+}
+
+async fn exchange(address: &HostPort, request: &str) -> Result<String, Miss> {
+    let mut stream = connect(address).await?;
+    let mut response = Vec::new();
+    let talk = async {
+        stream.write_all(request.as_bytes()).await?;
+        stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await
+    };
+    // Ignore I/O errors: a TCP reset after the response is harmless, and an incomplete response fails to parse later.
+    let _ = timeout(RESPONSE_TIMEOUT, talk).await.map_err(|_| Miss::Silent)?;
+    Ok(String::from_utf8_lossy(&response).into_owned())
+}
+
+/// Resolves a host name on a new thread. If the lookup used one of the runtime's few workers, a dead name server would
+/// block the health checks.
+///
+/// The lookup has no timeout, so that threads cannot pile up. Each member has only one probe at a time, and that probe
+/// waits for its lookup. With a timeout, the next probe could start a thread while the old thread was still running.
+async fn resolve(address: &HostPort) -> io::Result<Vec<SocketAddr>> {
+    if let Ok(ip) = address.host.parse::<IpAddr>() {
+        return Ok(vec![SocketAddr::new(ip, address.port)]);
+    }
+    let (address, (reply, answer)) = (address.clone(), oneshot::channel());
+    let look_up = move || drop(reply.send(resolver::lookup_blocking(&address.host, address.port)));
+    limits::spawn_thread("zoo-http-dns", None, look_up)?;
+    answer.await.map_err(io::Error::other)?
+}

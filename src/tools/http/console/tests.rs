@@ -1,0 +1,227 @@
+//! Tests of the web console's metric history, health verdicts, probes of other members, access rules and logins.
+//!
+//! These are unit tests because the end-to-end test, `tests/admin/console.py`, cannot cover this logic. It would need
+//! several machines, many addresses or hours of run time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use serde_json::Value;
+use zoo_core::ids::{ServerId, Zxid};
+use zoo_core::latency::{Histogram, Operations, Stages};
+use zoo_core::pipeline::auth;
+use zoo_core::quorum::{HostPort, Membership};
+use zoo_core::replica::message::Standing;
+use zoo_core::time::{Instant, WallTime};
+use zoo_runtime::server::inspector::ClientPort;
+use zoo_runtime::server::{self, Reading};
+
+use super::Endpoint;
+use super::access::admit;
+use super::ensemble::{Evidence, MemberState};
+use super::history::{History, Range, Sample, interval};
+use super::logins::{ATTEMPT_BURST, ATTEMPT_PERIOD, IDLE_MAX, LOGINS_MAX, Logins};
+use super::options::{Options, Policy};
+use super::peers::{Finding, OwnPorts, Probed, Target};
+use super::probe::Miss;
+use super::report::{Report, Role, Space};
+use super::verdict::{Level, Verdict};
+use crate::http::exchange::{Interface, Peer};
+
+fn ip(text: &str) -> IpAddr {
+    text.parse().unwrap()
+}
+
+fn at(seconds: u64) -> Instant {
+    Instant::default() + Duration::from_secs(seconds)
+}
+
+fn ensemble(count: i64) -> Membership {
+    let lines: Vec<_> = (1..=count).map(|id| format!("server.{id}=zk{id}:2888:3888")).collect();
+    Membership::parse_text(&lines.join("\n")).unwrap()
+}
+
+fn verdict(roles: &[Role]) -> Verdict {
+    let member = |(id, &role): (i64, &Role)| MemberState {
+        id,
+        is_voter: true,
+        is_running: role != Role::Down,
+        report: Report { role, ..Report::default() },
+        ..MemberState::default()
+    };
+    Verdict::of(&(1..).zip(roles).map(member).collect::<Vec<_>>(), Some(&ensemble(roles.len() as i64)))
+}
+
+#[test]
+fn percentiles_describe_only_their_interval() {
+    let mut before = Histogram::default();
+    before.record_us(50_000, 1000);
+    let mut now = before.clone();
+    assert_eq!(interval(&now, Some(&before)), None);
+    now.record_us(10, 99);
+    now.record_us(200, 1);
+    assert_eq!(interval(&now, Some(&before)), Some([100, 10, 10, 200, 200]));
+    now.reset();
+    now.record_us(100, 900_000);
+    assert_eq!(interval(&now, Some(&before)), Some([900_000, 100, 100, 100, 100]), "a reset, although all totals grew");
+}
+
+#[test]
+fn the_history_is_bounded_and_counts_slow_syncs_across_a_reset() {
+    let mut reading = Reading {
+        about: server::options::Options::in_folder(Path::new("/")).shard.about,
+        id: ServerId(0),
+        standing: Standing::Standalone,
+        since: at(0),
+        client_port: 0,
+        zxid: Zxid::ZERO,
+        znodes: 0,
+        ephemerals: 0,
+        data_bytes: 0,
+        sessions: 0,
+        connections: 0,
+        watches: 0,
+        outstanding: 0,
+        slow_syncs: 0,
+        operations: Operations::default(),
+        stages: Stages::default(),
+        ensemble: None,
+    };
+    let mut history = History::default();
+    for second in (0..=4200).step_by(10) {
+        reading.slow_syncs = second / 100 % 7 + 1;
+        history.add(Ok(Sample {
+            at: at(second),
+            wall: WallTime(second as i64 * 1000),
+            reading: reading.clone(),
+            disk: None,
+        }));
+    }
+    let points = |range| serde_json::from_str::<Vec<Value>>(&history.points(range, 0)).unwrap();
+    assert_eq!((points(Range::Minutes).len(), points(Range::Hour).len()), (31, 361));
+    assert_eq!(points(Range::Hour).iter().filter_map(|point| point["slowSyncs"].as_u64()).sum::<u64>(), 37);
+    assert_eq!(history.events().as_array().unwrap().len(), 32);
+}
+
+#[test]
+fn the_verdict_names_the_cause() {
+    use Role::{Down, Follower, Leader, Looking, Syncing, Unknown};
+    for (roles, level, headline, detail) in [
+        (&[Leader, Follower, Follower, Follower, Follower][..], Level::Healthy, "All 5 servers are", "any 2 servers"),
+        (&[Leader, Follower, Follower, Follower, Down], Level::Degraded, "Server 5 is down.", "any one server"),
+        (
+            &[Leader, Follower, Follower, Syncing, Down],
+            Level::Degraded,
+            "leader, and server 5 is down",
+            "one more failure",
+        ),
+        (&[Leader, Follower, Unknown], Level::Uncertain, "the role of server 3 is unknown", "read and write."),
+        (&[Looking, Looking, Down], Level::Critical, "an election is in progress", "neither"),
+        (
+            &[Looking, Looking, Down, Down, Down],
+            Level::Critical,
+            "2 of 5 voting servers are reachable, and 3",
+            "neither",
+        ),
+    ] {
+        let verdict = verdict(roles);
+        assert!(verdict.level == level && verdict.headline.contains(headline), "{verdict:?}");
+        assert!(verdict.detail.contains(detail), "{verdict:?}");
+    }
+    let with_disk = |free: u64, total: u64| {
+        let report = Report { role: Role::Standalone, disk: Some(Space { free, total }), ..Report::default() };
+        Verdict::of(&[MemberState { report, ..MemberState::default() }], None).level
+    };
+    assert_eq!([with_disk(1 << 30, 20 << 30), with_disk(20 << 30, 1 << 40)], [Level::Degraded, Level::Healthy]);
+}
+
+#[test]
+fn a_member_is_down_only_with_proof() {
+    let address = HostPort { host: "zk3".into(), port: 1 };
+    let state = |finding: Finding, contacts: &[ServerId]| {
+        let probed = BTreeMap::from([(ServerId(3), Probed { finding, committed: Zxid(0x1_0000_0009) })]);
+        let (membership, own) = (&ensemble(3), &Report { role: Role::Follower, ..Report::default() });
+        let evidence =
+            Evidence { membership, own_id: ServerId(1), own, leader: Some(ServerId(2)), contacts, probed: &probed };
+        let member = evidence.members().remove(2);
+        (member.report.role, member.lag)
+    };
+    let missed = |miss| Finding::Missed(miss, address.clone());
+    assert_eq!(state(Finding::Nothing, &[]).0, Role::Unknown);
+    assert_eq!(state(missed(Miss::Refused), &[]).0, Role::Down);
+    assert_eq!(state(missed(Miss::Refused), &[ServerId(3)]).0, Role::Unknown, "the member reconnected");
+    assert_eq!(state(missed(Miss::Silent), &[ServerId(3)]).0, Role::Unresponsive);
+    let report = Report::from_srvr("Zookeeper version: 3.8.0-x, built\nZxid: 0x100000004\nMode: follower\n").unwrap();
+    assert_eq!(state(Finding::Answered(report.into(), Endpoint::Client(address)), &[]), (Role::Follower, Some(5)));
+    assert_eq!(Report::from_srvr("srvr is not executed because it is not in the whitelist.\n"), None);
+}
+
+#[test]
+fn srvr_distinguishes_this_server_from_apache() {
+    use zoo_runtime::admin::version::{VERSION, full_version};
+
+    let version = |line: &str| Report::from_srvr(&format!("Zookeeper version: {line}\nMode: leader\n"))?.version;
+    assert_eq!(version(&full_version()), Some(format!("zoo-server {VERSION}")));
+    assert_eq!(version("3.8.0-5a02a05, built on 2022-02-25 08:49 UTC").as_deref(), Some("ZooKeeper 3.8.0"));
+}
+
+#[test]
+fn probes_use_listed_addresses_and_guess_only_on_separate_hosts() {
+    let text = "server.1=a:1:2;0.0.0.0:2191\nserver.2=b:1:2;127.0.0.1:2192\nserver.3=c:1:2\nserver.4=c:3:4";
+    let all = Membership::parse_text(text).unwrap();
+    let target = |id| {
+        let target = Target::of(&all.members[&ServerId(id)], &all, OwnPorts { client: Some(2181), admin: None }, None);
+        target.client.map(|address| address.to_string())
+    };
+    assert_eq!(target(1), Some("a:2191".into()));
+    assert_eq!(target(2), Some("b:2181".into()));
+    assert_eq!(target(3), None);
+}
+
+#[test]
+fn the_tree_is_only_as_reachable_as_the_client_port() {
+    let options = Options {
+        policy: Policy::default(),
+        auth: auth::Options::default(),
+        enforced_schemes: BTreeSet::new(),
+        sasl_users: None,
+        client_tls: None,
+        request_bytes_max: 0,
+    };
+    let identities = |listen: &str, from: &str, local: &str, is_proxy| {
+        let port = ClientPort { address: (ip(listen), 2181).into(), accepts_plaintext: true, accepts_tls: false };
+        let peer = Peer {
+            interface: Interface::Admin,
+            address: (ip(from), 1).into(),
+            local: ip(local),
+            certificates: Vec::new(),
+            is_secure: false,
+            certificate_subject: None,
+        };
+        admit(&options, &[port], &peer, is_proxy).ok()
+    };
+    let remote = Some(vec![auth::ip_identity(ip("10.0.0.9"))]);
+    assert_eq!(identities("::", "10.0.0.9", "10.0.0.1", false), remote);
+    assert_eq!(identities("10.0.0.1", "10.0.0.9", "10.0.0.1", false), remote);
+    assert_eq!(identities("127.0.0.1", "10.0.0.9", "10.0.0.1", false), None);
+    assert_eq!(identities("192.168.0.1", "10.0.0.9", "10.0.0.1", false), None);
+    assert_eq!(identities("::", "127.0.0.1", "127.0.0.1", true), Some(Vec::new()), "no identity via a proxy");
+}
+
+#[test]
+fn logins_are_limited_and_expire() {
+    let (mut logins, user, attacker) = (Logins::default(), ip("10.0.0.1"), ip("10.0.0.2"));
+    let token = logins.open(user, Vec::new(), at(0));
+    let first = logins.open(attacker, Vec::new(), at(1));
+    for _ in 0..LOGINS_MAX {
+        logins.open(attacker, Vec::new(), at(2));
+    }
+    assert!(logins.find(first.as_bytes(), attacker, at(3)).is_none());
+    assert!(logins.find(token.as_bytes(), user, at(3)).is_some(), "a flood displaces only its own logins");
+    assert!(logins.find(token.as_bytes(), user, at(3) + IDLE_MAX).is_none());
+
+    let mut admitted = |now| (0..100).filter(|host| logins.admit(ip(&format!("2001:db8::{host}")), now)).count();
+    assert_eq!([admitted(at(9)), admitted(at(9) + ATTEMPT_PERIOD)], [ATTEMPT_BURST as usize, 1]);
+}

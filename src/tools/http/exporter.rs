@@ -1,0 +1,96 @@
+//! Converts the server's status into Prometheus metrics, and adds metrics of the process and its disks.
+
+use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use zoo_core::replica::message::{EnsembleReport, LearnerReport, Standing};
+use zoo_core::time::WallTime;
+use zoo_runtime::admin::Status;
+use zoo_runtime::admin::figures::{Counter, Figures, Latency, Measure};
+use zoo_runtime::admin::prometheus::{self, Disk, Facts, Format, Learner, Process, Progress, Voting, Window};
+use zoo_runtime::rt::memory::{self, Memory};
+use zoo_runtime::rt::{clock, limits, process};
+use zoo_runtime::server::Observation;
+
+/// The state that lasts from one scrape to the next.
+pub(super) struct Exporter {
+    window: Mutex<Window>,
+    memory: Option<Memory>,
+    /// When the process started. `None` if the `process_*` metrics are disabled.
+    started: Option<WallTime>,
+}
+
+impl Exporter {
+    /// Call this when the process starts, because the current time is reported as the start time of the process.
+    pub(super) fn new(exports_process: bool) -> Self {
+        Self {
+            window: Mutex::new(Window::new(clock::now())),
+            memory: Memory::find(),
+            started: exports_process.then(clock::wall),
+        }
+    }
+
+    /// The response body for a server that is still loading its data. Its counters are zero.
+    pub(super) fn of_starting(&self, format: &Format) -> Vec<u8> {
+        let mut status = Status::default();
+        status.monitor.figures = Figures::of(Counter::ALL, Measure::ALL, Latency::ALL);
+        status.monitor.open_files = process::open_files();
+        status.monitor.open_files_max = limits::open_files().ok().map(|limit| limit.soft);
+        self.encode(&status, None, Vec::new(), format)
+    }
+
+    /// The response body for a server that has started. This may block on file access.
+    pub(super) fn of_running(&self, observation: Observation, format: &Format) -> Vec<u8> {
+        let Observation { mut status, standing, is_serving, replica, .. } = observation;
+        status.monitor.undo_resets();
+        let replica = replica.unwrap_or_default();
+        let progress = Progress {
+            role: (standing != Standing::Looking).then_some(status.server.mode),
+            is_serving,
+            transactions: replica.txn_count,
+            snapshots: replica.snapshot_count,
+            voting: replica.ensemble.as_ref().map(voting),
+        };
+        let conf = &status.about.conf;
+        let disks = [disk("data", &conf.data_dir), disk("log", &conf.data_log_dir)];
+        self.encode(&status, Some(progress), disks.into_iter().flatten().collect(), format)
+    }
+
+    /// Moves the sliding window of the summaries forward, using the newly observed status. See [`Window::advance`].
+    pub(super) fn advance(&self, Observation { mut status, .. }: Observation) {
+        status.monitor.undo_resets();
+        self.window().advance(&status, clock::now());
+    }
+
+    fn encode(&self, status: &Status, progress: Option<Progress>, disks: Vec<Disk>, format: &Format) -> Vec<u8> {
+        let process = self.started.map(|started| {
+            let (virtual_bytes, resident_bytes) = memory::virtual_and_resident().unzip();
+            Process { started, cpu_time: process::cpu_time(), virtual_bytes, resident_bytes }
+        });
+        let facts = Facts { progress, process, disks, memory_limit: self.memory.as_ref().map(Memory::most) };
+        let families = prometheus::families(status, &facts, &self.window(), clock::now());
+        format.encode(&families)
+    }
+
+    fn window(&self) -> MutexGuard<'_, Window> {
+        self.window.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn voting(ensemble: &EnsembleReport) -> Voting {
+    let learner = |report: &LearnerReport| {
+        (report.server, Learner { is_synced: report.is_synced, lag: (!report.is_observer).then_some(report.lag) })
+    };
+    Voting {
+        epoch: ensemble.epoch.0,
+        leader: ensemble.leader,
+        voters: ensemble.voters,
+        outstanding_proposals: ensemble.outstanding_proposals,
+        learners: ensemble.learners.iter().map(learner).collect(),
+    }
+}
+
+fn disk(directory: &'static str, path: &str) -> Option<Disk> {
+    let (available_bytes, size_bytes) = process::disk_space(Path::new(path))?;
+    Some(Disk { directory, available_bytes, size_bytes })
+}

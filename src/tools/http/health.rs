@@ -1,0 +1,37 @@
+//! The health endpoints `/health/live` and `/health/ready`. Both respond at once, without a worker thread or a query to
+//! the server.
+
+use hyper::header::CACHE_CONTROL;
+use hyper::{Method, StatusCode};
+use zoo_runtime::admin::health::{Health, State};
+
+use super::context::Context;
+use super::exchange::{JSON, Request, Response, WithHeader, error_text, method_not_allowed, parameter, whole};
+
+/// The states that a readiness request may list in `?allow=` to count them as ready. The server does not serve all
+/// clients in these states, but it enters them only if the operator has enabled them in the configuration.
+const ALLOWABLE: [State; 2] = [State::ReadOnly, State::LeaderOnly];
+
+/// The liveness probe. It fails only if a restart would help.
+pub(super) fn live(context: &Context, request: &Request) -> Response {
+    respond(context, request, State::is_live)
+}
+
+/// Succeeds only if the server serves clients, or is in a state that the parameter `allow` lists.
+pub(super) fn ready(context: &Context, request: &Request) -> Response {
+    let names = parameter(request, "allow").unwrap_or_default();
+    let parse = |name| State::parse(name).filter(|state| ALLOWABLE.contains(state));
+    let Some(allowed) = names.split_terminator(',').map(parse).collect::<Option<Vec<_>>>() else {
+        return error_text(StatusCode::BAD_REQUEST, "the parameter allow accepts only read_only and leader_only");
+    };
+    respond(context, request, |state| state.is_ready() || allowed.contains(&state))
+}
+
+fn respond(context: &Context, request: &Request, passes: impl FnOnce(State) -> bool) -> Response {
+    if ![Method::GET, Method::HEAD].contains(request.method()) {
+        return method_not_allowed("GET, HEAD");
+    }
+    let health = context.inspector().map_or(Health::new(State::Starting), |inspector| inspector.health());
+    let status = if passes(health.state) { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    whole(status, JSON, format!("{}\n", health.to_json())).with_header(CACHE_CONTROL, "no-store")
+}

@@ -1,0 +1,7 @@
+//! The operator's interfaces: command line, configuration files, HTTP and the web console.
+//!
+//! This crate is internal, and may change at any time. The supported API is the crate `zoo_server`.
+
+pub mod cli;
+pub mod config;
+pub mod http;
