@@ -52,7 +52,9 @@ def translate(line):
 
 
 def script_of(page):
-    blocks = re.findall(r"^```(sh|python)\n(.*?)^```$", Path(ROOT, page).read_text(encoding="utf-8"), re.M | re.S)
+    # The part "Install" builds packages and needs root. The modules in tests/deploy cover it.
+    text = re.sub(r"^## Install\n.*?(?=^## )", "", Path(ROOT, page).read_text(encoding="utf-8"), flags=re.M | re.S)
+    blocks = re.findall(r"^```(sh|python)\n(.*?)^```$", text, re.M | re.S)
     if not blocks:
         raise SystemExit(f"{page} contains no examples")
     lines = ["set -euxo pipefail"]

@@ -1,0 +1,8 @@
+#!/usr/bin/env bash
+# Apache ZooKeeper's zkCli.sh: zkCli.sh [--config DIR] [-server HOST:PORT] [COMMAND]
+
+ZOOBINDIR=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
+# shellcheck source=src/deploy/bin/zkEnv.sh
+. "$ZOOBINDIR/zkEnv.sh" || exit
+
+exec zoo-server shell "$@"

@@ -1,0 +1,139 @@
+#!/usr/bin/env bash
+# Apache ZooKeeper's zkServer.sh: zkServer.sh [--config DIR] COMMAND [FILE]
+#
+# Scripts parse the output and the exit codes, so both follow Apache's. ZOOCFGDIR, ZOOCFG, ZOO_LOG_DIR and ZOOPIDFILE
+# override the paths. ZOO_SERVER_OPTS holds further options of `zoo-server run`, such as `--log-format json`.
+
+ZOOBINDIR=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
+# shellcheck source=src/deploy/bin/zkEnv.sh
+. "$ZOOBINDIR/zkEnv.sh" || exit
+
+# The release that the server follows. tests/deploy/scripts.py compares it with the response to `srvr`.
+ZOOKEEPER_VERSION=3.9.5
+STOP_SECONDS_MAX=60
+
+# Selects zoo.cfg, and derives the server's command line and the paths of a server in the background.
+configure() {
+    case $1 in
+        "") ;;
+        */*) ZOOCFG=$1 ;;
+        *) ZOOCFG=$ZOOCFGDIR/$1 ;;
+    esac
+    echo "Using config: $ZOOCFG" >&2
+    require_config
+    local options
+    read -r -d '' -a options <<<"$ZOO_SERVER_OPTS"
+    server=(zoo-server run "$ZOOCFG" ${ZOO_DATADIR_AUTOCREATE_DISABLE:+-Ddatadir.autocreate=false} "${options[@]}")
+    data_dir=$(config_value dataDir)
+    ZOOPIDFILE=${ZOOPIDFILE:-$data_dir/zookeeper_server.pid}
+    output=${ZOO_LOG_DIR:-$data_dir}/zookeeper-${USER:-$UID}-server-$HOSTNAME.out
+}
+
+# Prints the id in the pid file if it belongs to a server. After a reboot, another program may have that id. Apache's
+# server counts too, because it uses the same file, ports and directories.
+running_pid() {
+    local pid
+    pid=$(cat "$ZOOPIDFILE" 2>/dev/null)
+    [[ $pid =~ ^[1-9][0-9]*$ ]] || return
+    if [[ -r /proc/$pid/cmdline ]]; then
+        [[ $(tr '\0' ' ' <"/proc/$pid/cmdline") =~ zoo-server\ run\ |org\.apache\.zookeeper\.server ]] || return
+    else
+        kill -0 "$pid" 2>/dev/null || return
+    fi
+    echo "$pid"
+}
+
+# Many containers have no process that reaps children, so a zombie without other threads counts as ended.
+has_ended() {
+    ! kill -0 "$1" 2>/dev/null || [[ $(cat "/proc/$1/status" 2>/dev/null) == *$'State:\tZ'*$'Threads:\t1\n'* ]]
+}
+
+start() {
+    local pid
+    [[ -n $data_dir ]] || fail "$ZOOCFG does not set dataDir"
+    [[ -d $data_dir || -z $ZOO_DATADIR_AUTOCREATE_DISABLE ]] || fail "$data_dir is missing; mount or create it"
+    echo -n "Starting zookeeper ... "
+    if pid=$(running_pid); then
+        echo "already running as process $pid."
+        exit 1
+    fi
+    if ! mkdir -p "$(dirname "$ZOOPIDFILE")" "$(dirname "$output")" || ! : >>"$output"; then
+        echo "FAILED TO START"
+        exit 1
+    fi
+    nohup "${server[@]}" >>"$output" 2>&1 </dev/null &
+    pid=$!
+    if ! echo -n "$pid" >"$ZOOPIDFILE"; then
+        # `stop` could not find this server.
+        kill "$pid"
+        echo "FAILED TO WRITE PID"
+        exit 1
+    fi
+    sleep 1
+    if has_ended "$pid"; then
+        rm -f "$ZOOPIDFILE"
+        echo "FAILED TO START"
+        { echo "The end of $output:"; tail -n 5 "$output"; } >&2
+        exit 1
+    fi
+    echo STARTED
+}
+
+# Returns only after the server has released its ports and its data directory.
+stop() {
+    local pid deadline=$((SECONDS + STOP_SECONDS_MAX))
+    echo -n "Stopping zookeeper ... "
+    if [[ ! -f $ZOOPIDFILE ]]; then
+        echo "no zookeeper to stop (could not find file $ZOOPIDFILE)"
+        return
+    fi
+    if pid=$(running_pid); then
+        kill "$pid" || fail "cannot stop process $pid; run this command as the server's user"
+        until has_ended "$pid"; do
+            ((SECONDS < deadline)) || fail "process $pid still runs after $STOP_SECONDS_MAX s; see $output"
+            sleep 0.1
+        done
+    fi
+    rm -f "$ZOOPIDFILE"
+    echo STOPPED
+}
+
+# Prints a text field of the report from `zoo-server status --json`. The server's fields follow those of the verdict.
+reported() {
+    sed -n -E "s/^ {6}\"$1\": \"(.*)\",?\$/\1/p" <<<"$report"
+}
+
+status() {
+    local report address mode
+    # Apache takes the TLS settings of this command from the server's flags, too.
+    report=$(JVMFLAGS="$SERVER_JVMFLAGS $JVMFLAGS" zoo-server status --config "$ZOOCFG" --timeout 5000 --json)
+    [[ -n $report ]] || exit 1
+    address=$(reported address)
+    echo "Client port found: ${address##*:}. Client address: ${address%:*}."
+    mode=$(reported role)
+    [[ $(reported state) == read_only ]] && mode=read-only
+    if [[ -z $mode ]]; then
+        echo "$address: $(reported reason)" >&2
+        echo "Error contacting service. It is probably not running."
+        exit 1
+    fi
+    echo "Mode: $mode"
+}
+
+case $1 in
+    start) configure "$2"; start ;;
+    start-foreground) configure "$2"; exec "${server[@]}" ;;
+    stop) configure "$2"; stop ;;
+    restart) configure "$2"; stop; start ;;
+    status) configure "$2"; status ;;
+    print-cmd)
+        configure "$2"
+        printf '%q ' env "SERVER_JVMFLAGS=$SERVER_JVMFLAGS" "JVMFLAGS=$JVMFLAGS" "ZOO_SOURCED_DIR=$ZOO_SOURCED_DIR" "${server[@]}"
+        printf '>> %q 2>&1 < /dev/null\n' "$output"
+        ;;
+    version)
+        version=$(zoo-server --version) || exit
+        echo "Apache ZooKeeper, version $ZOOKEEPER_VERSION-${version// /-}"
+        ;;
+    *) fail "usage: ${0##*/} [--config DIR] {start|start-foreground|stop|version|restart|status|print-cmd} [FILE]" ;;
+esac
