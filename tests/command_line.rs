@@ -124,7 +124,8 @@ fn a_server_serves_and_shuts_down() {
     assert_eq!(code, Some(0));
     let lines: Vec<_> = err.lines().collect();
     assert!(
-        matches!(lines[..], [start, stop] if start.contains("server started") && stop.contains("shutting down")),
+        matches!(lines[..], [start, port, stop] if start.contains("server started")
+            && port.contains("binding to port /127.0.0.1:") && stop.contains("shutting down")),
         "{err}"
     );
 
@@ -337,7 +338,7 @@ fn closing_the_terminal_causes_a_clean_shutdown() {
     server.signal("HUP");
     server.signal("HUP");
     let (code, err) = server.ended();
-    assert_eq!((code, err.lines().count()), (Some(0), 2), "start and stop: {err}");
+    assert_eq!((code, err.lines().count()), (Some(0), 3), "start, port and stop: {err}");
 
     let mut nohup = Command::new("nohup");
     nohup.arg(env!("CARGO_BIN_EXE_zoo-server")).current_dir(dir.path());

@@ -128,6 +128,10 @@ pub(super) struct StatusArgs {
     #[arg(value_name = "HOST:PORT,...")]
     pub(super) servers: Vec<String>,
 
+    /// Query the client port of the server on this machine that this zoo.cfg configures.
+    #[arg(long, value_name = "ZOO_CFG", conflicts_with = "servers")]
+    pub(super) config: Option<PathBuf>,
+
     /// Print one JSON object instead of a table.
     #[arg(long)]
     pub(super) json: bool,

@@ -247,6 +247,20 @@ fn watch_signals(supervisor: Arc<OnceLock<Arc<Supervisor>>>) -> std::io::Result<
     })
 }
 
+/// Logs Apache's line for each client port. Many users of Testcontainers wait for this text, and some expect the line to
+/// end with the port, so the address is not a field. A member logs it without a quorum, because such tests may start
+/// the next member only afterwards.
+fn log_client_ports(server: &Server) {
+    let secure = server.secure_address().filter(|secure| *secure != server.address());
+    for address in std::iter::once(server.address()).chain(secure) {
+        if address.ip().is_unspecified() {
+            tracing::info!(target: "server", "binding to port 0.0.0.0/0.0.0.0:{}", address.port());
+        } else {
+            tracing::info!(target: "server", "binding to port /{address}");
+        }
+    }
+}
+
 /// Prints the banner and waits until the server stops. Also creates the supervisor and stores it in `signaled`, so that
 /// the signal thread can use it to shut the server down.
 fn serve(started: Started, args: &RunArgs, signaled: &OnceLock<Arc<Supervisor>>) -> Result<ExitCode, Failure> {
@@ -260,6 +274,7 @@ fn serve(started: Started, args: &RunArgs, signaled: &OnceLock<Arc<Supervisor>>)
         http.restore_through(supervisor.clone());
         http.attach(server.inspector());
     }
+    log_client_ports(&server);
     say(&banner);
     loop {
         if let Err(error) = server.wait() {

@@ -17,6 +17,10 @@ use super::notices::{Notice, NoticeKind};
 /// The environment variables that hold JVM flags, in the order in which `zkServer.sh` joins them.
 const VARIABLES: [&str; 2] = ["SERVER_JVMFLAGS", "JVMFLAGS"];
 
+/// The environment variable in which our `zkServer.sh` names the folder whose scripts it has already run. A shell
+/// understands all of their lines, so its result must not be overridden.
+const SOURCED_FOLDER: &str = "ZOO_SOURCED_DIR";
+
 /// The recognized Java system properties whose names do not begin with `zookeeper.`.
 const OWN_NAMES: &[&str] = &[
     "java.security.auth.login.config",
@@ -100,7 +104,8 @@ impl Flags {
     pub(super) fn read(environment: &Variables, folder: Option<&Path>, notices: &mut Vec<Notice>) -> Self {
         let mut variables = environment.clone();
         let mut scripts = Vec::new();
-        if let Some(folder) = folder {
+        let sourced = environment.get(SOURCED_FOLDER).map(Path::new);
+        if let Some(folder) = folder.filter(|folder| Some(*folder) != sourced) {
             let folder = if folder.as_os_str().is_empty() { Path::new(".") } else { folder };
             variables.entry("ZOOCFGDIR".to_owned()).or_insert_with(|| folder.display().to_string());
             for path in env_file::NAMES.map(|name| folder.join(name)) {

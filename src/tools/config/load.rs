@@ -14,10 +14,11 @@ use super::env_file::Variables;
 use super::error::{ConfigError, ErrorKind, Location};
 use super::http::HttpConfig;
 use super::jvm_flags::Flags;
+use super::listen::Listen;
 use super::members::MemberLines;
 use super::notices::{Notice, NoticeKind, Notices};
 use super::properties_file::read_properties;
-use super::quorum::{self, Participation};
+use super::quorum::{self, Participation, QuorumConfig};
 use super::session::SessionConfig;
 use super::settings::Settings;
 use super::storage::StorageConfig;
@@ -134,31 +135,67 @@ fn read_source(
     Ok(())
 }
 
-fn assemble(
-    mut settings: Settings,
-    lines: Vec<MemberLine>,
-    file: Option<&Path>,
-    machine: &Machine,
-) -> Result<Config, ConfigError> {
-    let storage = StorageConfig::read(&mut settings)?;
+/// The client port on which a server reports its state: the plaintext port if it has one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientPort {
+    /// `clientPort`, or the port in the server's own `server.N` line.
+    Plain(Listen),
+    /// `secureClientPort`.
+    Secure(Listen),
+}
+
+/// Finds the client port of the server that `file` configures. Unlike [`load()`], this reads no key stores and no JAAS
+/// file, which often only the server's user may read.
+pub fn client_port(file: &Path) -> Result<ClientPort, ConfigError> {
+    let (mut settings, mut lines) = (Settings::default(), Vec::new());
+    read_source(&Source::File(file.to_owned()), &mut settings, &mut lines)?;
+    read_basics(&mut settings, lines, Some(file))?.client_port(&settings)
+}
+
+/// The topics that determine the server's identity and its client ports.
+struct Basics {
+    storage: StorageConfig,
+    my_id: Option<i64>,
+    session: SessionConfig,
+    quorum: Option<QuorumConfig>,
+    listen: Option<Listen>,
+    secure_listen: Option<Listen>,
+}
+
+impl Basics {
+    fn client_port(&self, settings: &Settings) -> Result<ClientPort, ConfigError> {
+        let port = self.listen.map(ClientPort::Plain).or_else(|| self.secure_listen.map(ClientPort::Secure));
+        port.ok_or_else(|| {
+            settings.missing("clientPort", "is not set, so no client could connect", "set it: clientPort=2181")
+        })
+    }
+}
+
+fn read_basics(settings: &mut Settings, lines: Vec<MemberLine>, file: Option<&Path>) -> Result<Basics, ConfigError> {
+    let storage = StorageConfig::read(settings)?;
     let my_id = data_dir::read_my_id(&storage.data_dir)?;
-    let lines = MemberLines::read(&mut settings, lines, &storage.data_dir, file, my_id)?;
-    let (static_listen, secure_listen) = listen::read(&mut settings)?;
-    let session = SessionConfig::read(&mut settings)?;
-    let Participation { quorum, own_address } = quorum::read(&mut settings, &lines, file, my_id, session.tick_ms)?;
+    let lines = MemberLines::read(settings, lines, &storage.data_dir, file, my_id)?;
+    let (static_listen, secure_listen) = listen::read(settings)?;
+    let session = SessionConfig::read(settings)?;
+    let Participation { quorum, own_address } = quorum::read(settings, &lines, file, my_id, session.tick_ms)?;
     let listen = match own_address {
         Some((own, line)) => {
             Some(listen::client_address(&own, static_listen.filter(|_| !lines.is_in_data_dir()), &line)?)
         }
         None => static_listen,
     };
-    if listen.is_none() && secure_listen.is_none() {
-        return Err(settings.missing(
-            "clientPort",
-            "is not set, so no client could connect",
-            "set it: clientPort=2181",
-        ));
-    }
+    Ok(Basics { storage, my_id, session, quorum, listen, secure_listen })
+}
+
+fn assemble(
+    mut settings: Settings,
+    lines: Vec<MemberLine>,
+    file: Option<&Path>,
+    machine: &Machine,
+) -> Result<Config, ConfigError> {
+    let basics = read_basics(&mut settings, lines, file)?;
+    basics.client_port(&settings)?;
+    let Basics { storage, my_id, session, quorum, listen, secure_listen } = basics;
     let client = ClientConfig::read(&mut settings, listen, session.read_only_mode)?;
     let security = security::load(&mut settings, secure_listen)?;
     let access = AccessConfig::read(&mut settings, &security)?;

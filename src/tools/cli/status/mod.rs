@@ -4,16 +4,19 @@ mod ask;
 mod print;
 mod verdict;
 
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use zoo_runtime::client::ConnectString;
+use zoo_runtime::client::{ConnectString, HostPort};
 
 use self::ask::Answer;
 use self::verdict::{Level, Verdict};
 use super::args::StatusArgs;
+use super::client_tls::TlsArgs;
 use super::logging::{complain, say};
 use super::{EXIT_CONFIG, EXIT_FAILED};
+use crate::config::{self, ClientPort};
 
 /// The exit code if no server serves clients, or if none responds.
 const EXIT_UNAVAILABLE: u8 = 3;
@@ -38,7 +41,25 @@ pub(super) fn run(args: &StatusArgs) -> ExitCode {
     })
 }
 
+/// Asks the server that `file` configures. The kind of its port decides whether to use TLS, as in `zkServer.sh status`.
+fn ask_configured(file: &Path, tls: &TlsArgs, timeout: Duration) -> Result<Vec<Answer>, String> {
+    let (listen, connector) = match config::client_port(file).map_err(|error| error.to_string())? {
+        ClientPort::Plain(listen) => (listen, None),
+        ClientPort::Secure(listen) => (listen, TlsArgs { tls: true, ..tls.clone() }.connector()?),
+    };
+    let host = match listen.host {
+        None => "localhost".to_owned(),
+        Some(host) if host.zone == 0 => host.ip.to_string(),
+        Some(host) => format!("{}%{}", host.ip, host.zone),
+    };
+    Ok(ask::all(vec![HostPort { host, port: listen.port }], connector.as_ref(), timeout))
+}
+
 fn collect(args: &StatusArgs) -> Result<Vec<Answer>, String> {
+    let timeout = Duration::from_millis(args.timeout.into());
+    if let Some(file) = &args.config {
+        return ask_configured(file, &args.tls, timeout);
+    }
     let lists = if args.servers.is_empty() { &[LOCAL_PORTS.to_owned()][..] } else { &args.servers };
     let mut hosts = Vec::new();
     for list in lists {
@@ -51,7 +72,7 @@ fn collect(args: &StatusArgs) -> Result<Vec<Answer>, String> {
             }
         }
     }
-    let mut answers = ask::all(hosts, args.tls.connector()?.as_ref(), Duration::from_millis(args.timeout.into()));
+    let mut answers = ask::all(hosts, args.tls.connector()?.as_ref(), timeout);
     if args.servers.is_empty()
         && let Some(first) = answers.iter().position(|answer| answer.health().is_some())
     {
