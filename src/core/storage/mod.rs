@@ -12,6 +12,7 @@
 //! | [`recovery`] | loads the newest valid snapshot, then replays the log |
 //! | [`epochs`] | accepted and current epoch of an ensemble member |
 //! | [`core`] | the only writer: a state machine for appends, segments, snapshots and purging |
+//! | [`retention`] | which old snapshots and segments may be purged |
 //! | [`durable_tree`] | log core, tree and recovery combined on one thread |
 //! | [`apache`] | Apache's formats: the snapshot that a leader sends to a learner, import and export |
 //! | [`dump`] | file inspection for operator tools |
@@ -29,6 +30,7 @@ pub mod image;
 pub mod log;
 mod placement;
 pub mod recovery;
+pub mod retention;
 pub mod sim_disk;
 pub mod snapshot;
 mod unrepaired;

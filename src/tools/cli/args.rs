@@ -7,6 +7,7 @@ use zoo_core::ids::Zxid;
 
 use super::bench::BenchArgs;
 use super::client_tls::TlsArgs;
+use super::purge::PurgeArgs;
 use super::setting::parse_setting;
 use super::shell::ShellArgs;
 
@@ -95,6 +96,8 @@ pub(super) enum Command {
     Import(ImportArgs),
     /// Write the data in Apache ZooKeeper's format. Stop this server first.
     Export(ExportArgs),
+    /// Remove old snapshots and log segments. The server may be running.
+    Purge(PurgeArgs),
     /// Inspect and verify the transaction log.
     #[command(subcommand)]
     Log(LogCommand),

@@ -1,5 +1,5 @@
-//! The errors of the subcommands `run`, `import` and `export`. An error is printed in up to three parts: the problem,
-//! its location, and advice on what to do.
+//! The errors of the subcommands `run`, `import`, `export` and `purge`. An error is printed in up to three parts: the
+//! problem, its location, and advice on what to do.
 
 use std::fmt::{Display, Write as _};
 

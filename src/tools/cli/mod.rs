@@ -13,6 +13,7 @@ mod log;
 mod log_limit;
 mod logging;
 mod machine;
+mod purge;
 mod run;
 mod setting;
 pub mod shell;
@@ -53,6 +54,7 @@ pub fn main() -> ExitCode {
         Command::Bench(args) => bench::run(&args),
         Command::Import(args) => takeover::import(&args),
         Command::Export(args) => takeover::export(&args),
+        Command::Purge(args) => purge::run(&args),
         Command::Dashboard(command) => dashboard::run(command),
         Command::Log(command) => log::run(&command),
         Command::Snapshot(command) => snapshot::run(&command),

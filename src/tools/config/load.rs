@@ -86,6 +86,16 @@ pub fn load_with_environment(
     assemble(settings, member_lines, file, machine)
 }
 
+/// Reads only the storage settings. Unlike [`load()`], this needs neither `myid` nor access to key stores.
+pub fn load_storage(source: &Source, overrides: &[(String, String)]) -> Result<StorageConfig, ConfigError> {
+    let mut settings = Settings::default();
+    read_source(source, &mut settings, &mut Vec::new())?;
+    for (key, value) in overrides {
+        settings.add(key, value, Location::CommandLine);
+    }
+    StorageConfig::read(&mut settings)
+}
+
 fn read_source(
     source: &Source,
     settings: &mut Settings,

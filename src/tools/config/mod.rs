@@ -72,7 +72,7 @@ pub use error::{ConfigError, ErrorKind, Location};
 pub use fill::Start;
 pub use http::{AdminConfig, HttpConfig};
 pub use listen::{Host, Listen};
-pub use load::{ClientPort, Source, client_port, load, load_with_environment};
+pub use load::{ClientPort, Source, client_port, load, load_storage, load_with_environment};
 pub use notices::{Notice, NoticeKind, Notices};
 pub use quorum::{QuorumConfig, QuorumTuning};
 pub use secret::Secret;

@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use zoo_core::storage::retention::RETAINED_MIN;
+
 use super::error::ConfigError;
 use super::notices::NoticeKind;
 use super::settings::{Setting, Settings, parse_interval};
@@ -102,9 +104,9 @@ impl StorageConfig {
 impl Autopurge {
     fn read(settings: &mut Settings) -> Result<Self, ConfigError> {
         let retain = settings.int("autopurge.snapRetainCount", "use a number of snapshots, at least 3")?;
-        let mut autopurge = Self { retain: 3, when: PurgeWhen::AfterSnapshot };
+        let mut autopurge = Self { retain: RETAINED_MIN, when: PurgeWhen::AfterSnapshot };
         if let Some(retain) = retain {
-            autopurge.retain = u32::try_from(retain).unwrap_or_default().max(3);
+            autopurge.retain = u32::try_from(retain).unwrap_or_default().max(RETAINED_MIN);
             if retain < 3 {
                 let setting = settings.text("autopurge.snapRetainCount").expect("it was just read");
                 settings.adjusted(&setting, "must be at least 3, using 3");

@@ -22,6 +22,7 @@ use super::kept::is_kept;
 use crate::ids::Zxid;
 use crate::storage::disk::{Disk, DiskError, FileId, NameOperation, Operation};
 use crate::storage::log::format::{segment_name, segment_sequence};
+use crate::storage::retention::{covered_segments, oldest_retained};
 use crate::storage::snapshot::format::{is_damaged, snapshot_name, snapshot_zxid};
 use crate::time::Instant;
 
@@ -104,15 +105,9 @@ impl Purge {
 impl LogCore {
     /// Selects the files to purge, like Apache's `PurgeTxnLog`: the surplus snapshots, and the segments that none of
     /// the retained snapshots needs.
-    ///
-    /// While there are fewer snapshots than the number to retain, nothing is purged. Recovery can then fall back to
-    /// replaying the whole log.
     pub(super) fn choose_purge(&mut self) {
-        let retained = self.options.snapshots_retained;
-        if retained == 0 || self.snapshots.on_disk.len() < retained {
-            return;
-        }
-        let surplus = self.snapshots.on_disk.len() - retained;
+        let Some(oldest) = oldest_retained(&self.snapshots.on_disk, self.options.snapshots_retained) else { return };
+        let surplus = self.snapshots.on_disk.partition_point(|&zxid| zxid < oldest);
         let chosen = &mut self.purge.chosen;
         chosen.extend(self.snapshots.on_disk.drain(..surplus).map(snapshot_name));
         chosen.append(&mut self.purge.leftovers);
@@ -122,8 +117,8 @@ impl LogCore {
     /// Frees space when the disk is full. It purges the segments that were kept only for other servers, even though
     /// those servers still need them.
     pub(super) fn purge_kept(&mut self) {
-        let retained = self.options.snapshots_retained;
-        if self.purge.kept_after.take().is_some() && retained > 0 && self.snapshots.on_disk.len() >= retained {
+        let may_purge = oldest_retained(&self.snapshots.on_disk, self.options.snapshots_retained).is_some();
+        if self.purge.kept_after.take().is_some() && may_purge {
             self.choose_segments();
         }
     }
@@ -135,10 +130,7 @@ impl LogCore {
         let oldest = self.snapshots.on_disk[0];
         let kept_after = self.purge.kept_after.unwrap_or(Zxid::MAX);
         let kept_max = (KEPT_BYTES_MAX / self.options.segment_len) as usize;
-        // A segment is unneeded if the oldest snapshot covers all of its records. To find a segment's last zxid, look
-        // at the next segment's `base`.
-        let unneeded = self.segments.in_use.iter().skip(1).take_while(|(_, base)| *base <= oldest).count();
-        for left in (0..unneeded).rev() {
+        for left in (0..covered_segments(&self.segments.in_use, oldest)).rev() {
             let [(sequence, _), (_, base), ..] = self.segments.in_use[..] else { break };
             if base > kept_after && left < kept_max {
                 break;

@@ -10,10 +10,11 @@ use crate::storage::disk::{Disk, DiskError};
 use crate::storage::epochs;
 use crate::storage::error::StorageError;
 use crate::storage::log::LogTail;
-use crate::storage::log::format::{NEW_NAME, segment_sequence};
+use crate::storage::log::format::NEW_NAME;
 use crate::storage::log::marker::{MARKER_LEN, MARKER_NAME};
+use crate::storage::retention::is_leftover;
 use crate::storage::snapshot::format::{
-    damaged_name, installed_name, installed_zxid, is_damaged, is_temporary, snapshot_name, snapshot_zxid,
+    damaged_name, installed_name, installed_zxid, is_temporary, snapshot_name, snapshot_zxid,
 };
 use crate::storage::unrepaired::{EpochRepair, UnrepairedLog};
 
@@ -100,8 +101,7 @@ fn clean_up_files(disk: &mut dyn Disk, log: &UnrepairedLog) -> Result<RepairedLo
         } else {
             snapshots.extend(snapshot_zxid(&entry.name));
             has_marker |= entry.name == MARKER_NAME;
-            let is_orphan = segment_sequence(&entry.name).is_some_and(|sequence| sequence < oldest);
-            leftovers.extend((is_orphan || is_damaged(&entry.name)).then_some(entry.name));
+            leftovers.extend(is_leftover(&entry.name, oldest).then_some(entry.name));
         }
     }
     set_aside(disk, &void, tail.log_id)?;

@@ -3,6 +3,7 @@
 mod background;
 mod kept;
 mod refused;
+mod retention;
 mod short;
 
 use super::*;

@@ -131,8 +131,8 @@ fn missing_before(disk: &mut dyn Disk, index: &LogIndex, to: Zxid) -> Result<Opt
     older.sort_unstable();
     // Try the newest snapshot first, as recovery does.
     for zxid in older.into_iter().rev() {
-        match check_snapshot(disk, zxid) {
-            Ok(()) => return Ok(None),
+        match SnapshotReader::verify(disk, zxid) {
+            Ok(_) => return Ok(None),
             Err(StorageError::Disk(error)) => return Err(error.into()),
             Err(damage) => problem = problem.or(Some(damage)),
         }
@@ -146,20 +146,6 @@ fn missing_before(disk: &mut dyn Disk, index: &LogIndex, to: Zxid) -> Result<Opt
         what: format!("the log starts after {reach}, and no snapshot exists between that zxid and {to}"),
     };
     Ok(Some(problem.unwrap_or_else(missing)))
-}
-
-/// Verifies a snapshot by reading all of it.
-fn check_snapshot(disk: &mut dyn Disk, zxid: Zxid) -> Result<(), StorageError> {
-    let mut reader = SnapshotReader::open(disk, zxid)?;
-    let result = loop {
-        match reader.next_frame(disk) {
-            Ok(Some(_)) => {}
-            Ok(None) => break Ok(()),
-            Err(problem) => break Err(problem),
-        }
-    };
-    reader.close(disk);
-    result
 }
 
 /// The part of the log that survives a truncation.

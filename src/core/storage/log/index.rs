@@ -11,7 +11,7 @@ use super::format::{SECTOR_LEN, SEGMENT_LEN_MAX, SegmentHeader, is_zero, segment
 use super::marker::{MARKER_LEN, MARKER_NAME, Marker, Markers};
 use crate::ids::Zxid;
 use crate::storage::blocking::read_range;
-use crate::storage::disk::{BLOCK_LEN, Disk, FileEntry};
+use crate::storage::disk::{BLOCK_LEN, Disk, DiskError, FileEntry};
 use crate::storage::error::StorageError;
 
 /// A segment in use.
@@ -98,7 +98,11 @@ impl LogIndex {
                     break;
                 }
             }
-            let block = read_range(disk, &name, 0, BLOCK_LEN)?;
+            let block = match read_range(disk, &name, 0, BLOCK_LEN) {
+                // Another process has removed the file since it was listed, for example `zoo-server purge`.
+                Err(StorageError::Disk(DiskError::NotFound { .. })) => continue,
+                block => block?,
+            };
             if segments.is_empty() && is_zero(&block[..block.len().min(SECTOR_LEN)]) {
                 unopened.push((sequence, len));
                 continue;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::options::Options;
 use crate::ids::Zxid;
-use crate::storage::disk::Disk;
+use crate::storage::disk::{Disk, DiskError};
 use crate::storage::error::StorageError;
 use crate::storage::log::scan::Records;
 use crate::storage::log::{LogIndex, LogTail};
@@ -26,7 +26,11 @@ pub(super) fn read_history(
         if newest_first.len() >= options.history_records_max || left == 0 {
             break;
         }
-        let frames = index.frames(disk, info, through)?;
+        let frames = match index.frames(disk, info, through) {
+            // `zoo-server purge` has just removed this old segment. The history is only shorter without it.
+            Err(StorageError::Disk(DiskError::NotFound { .. })) => break,
+            frames => frames?,
+        };
         for records in frames.iter().rev() {
             let mut of_frame: Vec<(Zxid, Bytes)> =
                 Records::new(records, 0).map(|record| (record.zxid, records.slice_ref(record.payload))).collect();

@@ -4,7 +4,7 @@
 use super::format::{FrameKind, SnapshotInfo, SnapshotJudge, field, snapshot_name};
 use crate::ids::Zxid;
 use crate::storage::blocking::read_full;
-use crate::storage::disk::{BLOCK_LEN, Disk, FileId};
+use crate::storage::disk::{BLOCK_LEN, Disk, DiskError, FileId};
 use crate::storage::error::StorageError;
 
 /// How much is read ahead at a time.
@@ -70,7 +70,21 @@ impl SnapshotReader {
         }
     }
 
-    /// The log id of a snapshot file, or `None` if its header is corrupted.
+    /// Verifies a snapshot by reading all of it. Returns the id of its log.
+    pub(crate) fn verify(disk: &mut dyn Disk, zxid: Zxid) -> Result<Option<u64>, StorageError> {
+        let mut reader = Self::open(disk, zxid)?;
+        let result = loop {
+            match reader.next_frame(disk) {
+                Ok(Some(frame)) => reader.recycle(frame),
+                Ok(None) => break Ok(reader.log_id()),
+                Err(problem) => break Err(problem),
+            }
+        };
+        reader.close(disk);
+        result
+    }
+
+    /// The log id of a snapshot file, or `None` if its header is corrupted or the file has just been purged.
     pub(crate) fn log_of(disk: &mut dyn Disk, name: &str, zxid: Zxid) -> Result<Option<u64>, StorageError> {
         match Self::open_named(disk, name, zxid) {
             Ok(reader) => {
@@ -78,7 +92,7 @@ impl SnapshotReader {
                 reader.close(disk);
                 Ok(log_id)
             }
-            Err(StorageError::Disk(error)) => Err(error.into()),
+            Err(StorageError::Disk(error)) if !matches!(error, DiskError::NotFound { .. }) => Err(error.into()),
             Err(_) => Ok(None),
         }
     }

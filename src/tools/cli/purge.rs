@@ -1,0 +1,121 @@
+//! `zoo-server purge`: removes old snapshots and log segments, like Apache's `PurgeTxnLog`.
+//!
+//! It takes no lock. It removes only files that recovery does not need, and a running server does not miss them.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::{fs, io};
+
+use clap::Args;
+use zoo_core::storage::disk::FileEntry;
+use zoo_core::storage::is_beside_snapshots;
+use zoo_core::storage::retention::{RETAINED_MIN, plan_purge};
+use zoo_runtime::rt::read_only::ReadOnlyFolder;
+
+use super::failure::Failure;
+use super::logging::say;
+use super::setting::parse_setting;
+use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED};
+use crate::config::{self, FOLDER, Source};
+
+const AFTER_HELP: &str = "\
+The server may be running. A snapshot counts only if it is intact. Apache's folder version-2 is never changed.
+
+Examples:
+  zoo-server purge /etc/zookeeper/zoo.cfg -n 5
+  zoo-server purge /datalog /data -n 5          dataLogDir and dataDir, in the order of Apache's PurgeTxnLog
+
+Exit codes:
+  0  success, also if there was nothing to remove
+  1  a snapshot is unusable, or a file cannot be removed
+  2  invalid command line or configuration
+  3  the data cannot be read, or the log has a gap; nothing was removed";
+
+/// Options of `purge`.
+#[derive(Args, Clone, Debug)]
+#[command(
+    override_usage = "zoo-server purge [OPTIONS] [ZOO_CFG] -n COUNT\n       zoo-server purge [OPTIONS] DATA_LOG_DIR [DATA_DIR] -n COUNT",
+    after_help = AFTER_HELP
+)]
+pub(super) struct PurgeArgs {
+    /// Either the path of a zoo.cfg, or dataLogDir. If dataDir is another folder, it follows. Default: ./data.
+    #[arg(value_name = "ZOO_CFG | DATA_LOG_DIR [DATA_DIR]", num_args = 0..=2)]
+    paths: Vec<PathBuf>,
+
+    /// The number of snapshots to keep, at least 3. The log since the oldest of them is kept too.
+    #[arg(short = 'n', long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(i64::from(RETAINED_MIN)..))]
+    keep: u32,
+
+    /// Only list the files that would be removed.
+    #[arg(long)]
+    dry_run: bool,
+
+    /// Set a key of zoo.cfg, such as dataDir. Overrides the file.
+    #[arg(short = 'D', long = "set", value_name = "KEY=VALUE", value_parser = parse_setting)]
+    settings: Vec<(String, String)>,
+}
+
+pub(super) fn run(args: &PurgeArgs) -> ExitCode {
+    let failures = purge(args).unwrap_or_else(|failure| vec![failure]);
+    failures.iter().for_each(Failure::complain);
+    ExitCode::from(failures.first().map_or(0, |failure| failure.code))
+}
+
+/// Returns the problems that did not stop the purge.
+fn purge(args: &PurgeArgs) -> Result<Vec<Failure>, Failure> {
+    let (data_dir, data_log_dir) = data_dirs(args)?;
+    let (snapshots, log) = (own_folder(&data_dir)?, own_folder(&data_log_dir)?);
+    let folder_of = |name: &str| if is_beside_snapshots(name) { &snapshots } else { &log };
+    let plan = plan_purge(&mut ReadOnlyFolder::new(&snapshots), &mut ReadOnlyFolder::new(&log), args.keep as usize)
+        .map_err(|error| {
+            let advice = "nothing was removed; run this as the server's user, and check with `zoo-server log verify`";
+            Failure::new(EXIT_DATA, &error, Some(&folder_of(error.file()).display()), Some(advice))
+        })?;
+
+    let advice = "the snapshot does not count as kept; check with `zoo-server snapshot verify`";
+    let unusable = |problem| Failure::new(EXIT_FAILED, problem, Some(&snapshots.display()), Some(advice));
+    let mut failures: Vec<_> = plan.unusable.iter().map(unusable).collect();
+    for FileEntry { name, len } in &plan.files {
+        let path = folder_of(name).join(name);
+        if args.dry_run {
+            say(&format!("would remove {} ({len} bytes)\n", path.display()));
+            continue;
+        }
+        match fs::remove_file(&path) {
+            Ok(()) => say(&format!("removed {} ({len} bytes)\n", path.display())),
+            // The server's own purge was faster.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => {
+                let problem = format!("cannot remove {}: {error}", path.display());
+                failures.push(Failure::new(EXIT_FAILED, problem, None, Some("run this as the server's user")));
+                break;
+            }
+        }
+    }
+    Ok(failures)
+}
+
+/// Returns `dataDir` and `dataLogDir`.
+fn data_dirs(args: &PurgeArgs) -> Result<(PathBuf, PathBuf), Failure> {
+    let source = match args.paths.as_slice() {
+        [] => Source::Default,
+        [file] if !file.is_dir() => Source::File(file.clone()),
+        [log, rest @ ..] if args.settings.is_empty() => return Ok((rest.first().unwrap_or(log).clone(), log.clone())),
+        _ => return Err(Failure::new(EXIT_CONFIG, "--set has no effect with folders", None, Some("leave it out"))),
+    };
+    let storage = config::load_storage(&source, &args.settings)?;
+    Ok((storage.data_dir, storage.data_log_dir))
+}
+
+/// Finds this server's folder in `dir`. The operator may also have named that folder itself.
+fn own_folder(dir: &Path) -> Result<PathBuf, Failure> {
+    let is_named = dir.ends_with(FOLDER) && !config::folder(dir).exists();
+    let folder = if is_named { dir.to_owned() } else { config::folder(dir) };
+    match fs::read_dir(&folder) {
+        Ok(_) => Ok(folder),
+        Err(error) => {
+            let advice = "name the folders of a server that has run, and run this as the server's user";
+            Err(Failure::new(EXIT_DATA, format!("cannot read {}: {error}", folder.display()), None, Some(advice)))
+        }
+    }
+}
