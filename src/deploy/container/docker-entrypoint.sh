@@ -66,6 +66,16 @@ check_variables() {
         "variables and the server would run without their protection: ${refused[*]}; remove them, and $advice"
 }
 
+# A volume at Bitnami's or Confluent's path would stay unused, and the server would start without its data.
+check_volumes() {
+    local folder
+    for folder in /bitnami/zookeeper/data /var/lib/zookeeper/data; do
+        if [[ -d $folder/version-2 && ! $folder -ef $ZOO_DATA_DIR ]]; then
+            say "ignoring the data in $folder; to use it, set ZOO_DATA_DIR and ZOO_DATA_LOG_DIR"
+        fi
+    done
+}
+
 # Gives the volumes to the user zookeeper, and runs this script again as that user.
 drop_root() {
     mkdir -p "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR" "$ZOO_LOG_DIR" || true
@@ -143,6 +153,7 @@ write_id() {
 
 if [[ $UID == 0 && (${1:-} == zkServer.sh || ${1:-} == zoo-server) ]]; then drop_root "$@"; fi
 check_variables
+check_volumes
 write_config
 write_id
 exec "$@"
