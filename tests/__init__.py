@@ -2,4 +2,11 @@
 
 import os
 
+from tests.faults.launch import refuse
+
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+
+# ZOO_TEST_IO=epoll forbids io_uring as a container does, for this process and for every program that it starts.
+IS_EPOLL = {"auto": False, "epoll": True}[os.environ.get("ZOO_TEST_IO", "auto")]
+if IS_EPOLL:
+    refuse([(f"io_uring_{call}", "EPERM") for call in ("setup", "enter", "register")])

@@ -31,15 +31,20 @@ fn in_child_process(body: impl FnOnce() -> TestResult) -> TestResult {
     Ok(())
 }
 
+fn limit(resource: libc::__rlimit_resource_t, value: u64) {
+    let limit = libc::rlimit { rlim_cur: value, rlim_max: value };
+    // SAFETY: the call takes a number and a struct that is only read.
+    assert_eq!(unsafe { libc::setrlimit(resource, &raw const limit) }, 0, "the hard limit is below {value}");
+}
+
 /// Limits this process's locked memory. Root is exempt from the limit, so a process that runs as root also switches to
 /// an unprivileged user id.
 fn limit_locked_memory(bytes: u64) {
-    let limit = libc::rlimit { rlim_cur: bytes, rlim_max: bytes };
+    limit(libc::RLIMIT_MEMLOCK, bytes);
     // The kernel counts locked memory per user, so concurrent tests need different ids.
     let user = 1_000_000 + std::process::id();
-    // SAFETY: the calls take numbers and a struct that is only read.
+    // SAFETY: the calls take only numbers.
     unsafe {
-        assert_eq!(libc::setrlimit(libc::RLIMIT_MEMLOCK, &raw const limit), 0, "the hard limit is below {bytes}");
         if libc::geteuid() == 0 {
             assert_eq!((libc::setgid(user), libc::setuid(user)), (0, 0));
         }
@@ -335,15 +340,43 @@ fn failed_starts_name_the_remedy_and_leak_nothing() -> TestResult {
         assert!(error.contains("address already in use"), "{error}");
         assert_settles_at(before);
 
-        // With this limit, startup fails at its last step, which creates the executor. The log thread is already
-        // running by then.
-        limit_locked_memory(256 << 10);
+        // Fail at every step that needs a descriptor. The last step creates the executor, when the log thread is
+        // already running. Only epoll can pass this test, because glommio leaks a descriptor.
+        limit_locked_memory(0);
         let server = ZookeeperServer::builder().build()?;
-        for error in [message(server.start()), message(server.start()), message(Ensemble::builder(3).start())] {
-            assert!(error.starts_with("cannot start the server in /") && error.contains("ulimit -l"), "{error}");
+        let before = descriptors_and_threads();
+        limit(libc::RLIMIT_NOFILE, 100);
+        let mut taken: Vec<_> = std::iter::from_fn(|| listener.try_clone().ok()).collect();
+        let mut last_error = String::new();
+        while let Err(error) = server.start() {
+            last_error = error.to_string();
+            taken.pop().ok_or_else(|| last_error.clone())?;
         }
-        drop(server);
-        assert_settles_at(before);
+        assert!(last_error.starts_with("cannot start the server in /"), "{last_error}");
+        assert!(last_error.contains("ulimit -n"), "{last_error}");
+        drop(taken);
+        server.crash();
+        // One idle executor remains.
+        assert_settles_at((before.0 + 2, before.1 + 1));
+        Ok(())
+    })
+}
+
+#[test]
+fn everything_works_on_epoll() -> TestResult {
+    in_child_process(|| {
+        limit_locked_memory(64 << 10);
+        let ensemble = Ensemble::builder(3).start()?;
+        ensemble.member(0).create("/test", b"one", 1)?;
+        ensemble.member(1).crash();
+        ensemble.member(1).start()?;
+        ensemble.election()?;
+        assert_eq!(ensemble.member(1).get("/test")?.0, b"one");
+        let directory = tempfile::tempdir()?;
+        Storage::open(directory.path())?.create("/test", b"two", 1)?;
+        let storage = Storage::open(directory.path())?;
+        assert_eq!(storage.get("/test")?.0, b"two");
+        assert_eq!(lockable_bytes()?, 0);
         Ok(())
     })
 }
@@ -364,20 +397,10 @@ fn an_ensemble_of_five_fits_the_usual_limit_of_locked_memory() -> TestResult {
 }
 
 #[test]
-fn a_server_beyond_the_limit_of_locked_memory_names_the_remedy() -> TestResult {
+fn a_server_beyond_the_limit_of_locked_memory_falls_back_to_epoll() -> TestResult {
     in_child_process(|| {
         limit_locked_memory(512 << 10);
-        let mut servers = Vec::new();
-        for _ in 0..20 {
-            match ZookeeperServer::builder().start() {
-                Ok(server) => servers.push(server),
-                Err(error) => {
-                    assert!(error.to_string().contains("ulimit -l"), "{error}");
-                    break;
-                }
-            }
-        }
-        // The loop above may end without an error, because some kernels do not count io_uring rings as locked memory.
+        let servers = (0..20).map(|_| ZookeeperServer::builder().start()).collect::<Result<Vec<_>, _>>()?;
         servers.iter().try_for_each(|server| server.create("/test", b"", 1).map(drop))?;
         Ok(())
     })

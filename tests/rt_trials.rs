@@ -683,6 +683,19 @@ fn a_full_disk_is_told_and_room_is_found_again() {
     println!("full after {written} bytes, direct: {}", disk.is_direct());
 }
 
+// ---- the other backend ----
+
+/// Runs all other trials again, without the locked memory that glommio demands.
+#[test]
+fn the_trials_pass_on_epoll() {
+    let _alone = alone();
+    let child = Command::new("sh")
+        .args(["-c", "ulimit -l 0 && exec \"$0\" --nocapture --skip the_trials_pass_on_epoll"])
+        .arg(std::env::current_exe().expect("known"))
+        .status();
+    assert!(child.expect("runs").success());
+}
+
 // ---- the cost of a wake-up ----
 
 /// Measures one durable write from an executor through the log thread and back. Compares it with a direct write by the

@@ -93,6 +93,8 @@ def explain(apache, ours):
             assert own == sorted(own) and all(isinstance(properties[key], str) for key in own), properties
             for key in set(own) - {"zookeeper.admin.serverAddress"}:
                 del properties[key]
+    elif ours["command"] == "environment" and "os.name" in ours:
+        assert ours.pop("zoo.io") in ("io_uring", "epoll")
     elif ours["command"] == "last_snapshot" and "zxid" in ours:
         # Apache writes a snapshot at every start, and we do not.
         for response in apache, ours:

@@ -9,7 +9,7 @@ from tests.faults.common import Client, case, mounted, new_server, say_no_panic,
 from tests.lib.servers import zoo_binary
 
 NOBODY = 65534
-KIB, MIB = 1 << 10, 1 << 20
+MIB = 1 << 20
 
 
 def limit_of(server, name):
@@ -57,28 +57,6 @@ def ordinary_user():
 
 
 @case
-def too_little_locked_memory():
-    """As user nobody with 16 KiB of locked memory, it either serves or names the limit to raise."""
-    if os.geteuid() != 0:
-        launch = ["--limit", "MEMLOCK", str(16 * KIB), str(16 * KIB)]
-    else:
-        launch = ["--limit", "MEMLOCK", str(16 * KIB), str(16 * KIB), "--user", str(NOBODY)]
-    with temporary_folder() as folder:
-        os.chmod(folder, 0o755)
-        binary = shutil.copy(zoo_binary(), f"{folder}/zoo-server")
-        os.chmod(binary, 0o755)
-        inner = f"{folder}/server"
-        os.makedirs(f"{inner}/data")
-        if os.geteuid() == 0:
-            for path in (inner, f"{inner}/data"):
-                os.chown(path, NOBODY, NOBODY)
-        with new_server(launch=launch, binary=binary, folder=inner) as server:
-            code, said = server.fails_to_start()
-            assert code > 0 and "ulimit -l" in said, (code, said)
-            say_no_panic(said)
-
-
-@case
 def file_system_without_o_direct():
     """On ramfs, which rejects O_DIRECT, it reports that and works. Acknowledged writes survive a kill."""
     with mounted("ramfs") as disk, new_server({"dataDir": f"{disk}/data"}) as server:
@@ -94,21 +72,6 @@ def tmpfs():
     with mounted("tmpfs") as disk, new_server({"dataDir": f"{disk}/data"}) as server:
         server.start()
         serves_and_keeps(server)
-
-
-@case
-def io_uring_forbidden():
-    """If io_uring is forbidden, as in many containers, it reports what to allow and exits."""
-    for error in ("EPERM", "ENOSYS"):
-        with new_server(launch=["--refuse", "io_uring_setup", error]) as server:
-            code, said = server.fails_to_start()
-            assert code > 0, f"{error}: {code}"
-            assert "io_uring" in said and "seccomp" in said and "io_uring_setup" in said, said
-            say_no_panic(said)
-            # The failed start left no state: the same folder works once io_uring is allowed.
-            server.launch = []
-            server.start()
-            server.check_healthy()
 
 
 @case

@@ -14,6 +14,7 @@ Environment:
     ZOO_SERVER        the binary of "zoo" (default: target/release/zoo-server of this clone)
     ZOO_APACHE_CP     the class path of "apache" (default: Debian's zookeeper.jar), to compare another release
     ZOO_TEST_SHARDS   the number of shards of "zoo", unless a test sets it (default: the server's own choice)
+    ZOO_TEST_IO       `epoll` forbids io_uring, so that "zoo" falls back to epoll (see tests/__init__.py)
     ZOO_TEST_TMP      where the data folders go (default: the system's temporary folder)
     ZOO_TEST_PORTS    the ports that servers may take, as in 34000-34999 (default: 20001-32000)
 """

@@ -333,6 +333,9 @@ fn envi(out: &mut String, status: &Status) {
         line(out, "os.memory.max=", format_args!("{}MB", memory.max_mb));
         line(out, "os.memory.total=", format_args!("{}MB", memory.total_mb));
     }
+    if let Some(backend) = status.io_backend {
+        line(out, "zoo.io=", backend);
+    }
 }
 
 fn srvr(out: &mut String, status: &Status, with_clients: bool) {

@@ -148,6 +148,8 @@ pub struct Health {
     pub synced_voters: Option<u64>,
     /// Open client connections.
     pub connections: Option<u64>,
+    /// The I/O backend: `io_uring` or `epoll`.
+    pub io: Option<String>,
     /// Problems that need an operator, whether or not the server is ready.
     pub warnings: Vec<String>,
 }
@@ -164,6 +166,7 @@ impl Health {
             voters: None,
             synced_voters: None,
             connections: None,
+            io: None,
             warnings: Vec::new(),
         }
     }
@@ -182,6 +185,7 @@ impl Health {
             "voters": self.voters,
             "synced_voters": self.synced_voters,
             "connections": self.connections,
+            "io": self.io,
             "warnings": self.warnings,
         })
     }
@@ -198,6 +202,7 @@ impl Health {
             voters: object["voters"].as_u64(),
             synced_voters: object["synced_voters"].as_u64(),
             connections: object["connections"].as_u64(),
+            io: object["io"].as_str().map(str::to_owned),
             warnings: warnings.filter_map(Value::as_str).map(str::to_owned).collect(),
         })
     }
@@ -224,6 +229,7 @@ mod tests {
                 voters: Some(5),
                 synced_voters: Some(4),
                 connections: Some(6),
+                io: Some("epoll".to_owned()),
                 warnings: vec!["full".to_owned()],
             };
             assert_eq!(Health::from_json(&health.to_json()), Some(health));

@@ -22,6 +22,8 @@ pub struct Status {
     pub server: ServerStatus,
     /// `conf`, `envi`: values that are constant while the server runs.
     pub about: About,
+    /// `envi`: the name of the I/O backend. `None` while the server starts.
+    pub io_backend: Option<&'static str>,
     /// All connections, including the one that sent the command, for `cons`, `stat` and `dump`.
     pub connections: Vec<ConnectionStatus>,
     /// The sessions and their ephemeral znodes, for `dump`.

@@ -1,11 +1,11 @@
-//! Wakes a thread that may be sleeping in its io_uring. The mechanism is called a doorbell, or bell for short.
+//! Wakes a thread that may be sleeping in the kernel. The mechanism is called a doorbell, or bell for short.
 //!
 //! Each bell wakes one thread, called its owner. A bell has [`SLOTS_MAX`] slots, one per event source, and each slot is
 //! one bit of an integer. Another thread signals an event by setting the slot's bit.
 //!
 //! Setting a bit is not enough to wake a sleeping owner. So the owner announces that it is about to sleep by setting
 //! the flag `armed`. It then checks the bits once more, and sleeps only if none is set. A signaling thread that sees
-//! `armed` wakes the owner by writing to a file descriptor, which the owner's io_uring polls:
+//! `armed` wakes the owner by writing to a file descriptor, which the owner polls:
 //!
 //! ```text
 //!   owner                         signaling thread
@@ -37,9 +37,9 @@ pub(crate) struct Bell {
 
 /// The file descriptor that wakes the bell's owner when that thread sleeps.
 enum Button {
-    /// One end of a socket pair. glommio reads the other end like any socket.
+    /// One end of a socket pair. The executor reads the other end like any socket.
     Socket(Socket),
-    /// An eventfd, polled by an io_uring that this crate manages directly.
+    /// An eventfd, polled by the thread that owns a data folder.
     Event(OwnedFd),
 }
 
@@ -51,7 +51,7 @@ impl Bell {
         Ok((Arc::new(Self::new(Button::Socket(button))), ear))
     }
 
-    /// Creates a bell for a thread that has its own io_uring.
+    /// Creates a bell for a thread that owns a data folder.
     pub(crate) fn for_ring() -> io::Result<Arc<Self>> {
         // SAFETY: eventfd takes no pointer. A non-negative result is a new descriptor with no other owner.
         let button = unsafe {

@@ -1,4 +1,6 @@
-//! A glommio executor on its own thread. Its tasks can spawn, sleep, yield and be woken by other threads.
+//! An executor on its own thread. Its tasks can spawn, sleep, yield and be woken by other threads.
+//!
+//! With io_uring, the executor is glommio's. Otherwise it is the one in `epoll.rs`, which schedules tasks in the same way.
 //!
 //! This module works around the following quirks of glommio 0.9.0 (see its `executor/mod.rs` and `sys/uring.rs`):
 //!
@@ -25,31 +27,33 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::{Future, poll_fn};
+use std::io;
 use std::mem::ManuallyDrop;
-use std::os::fd::{FromRawFd, IntoRawFd};
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 use std::thread;
 use std::time::Duration;
 
-use futures_lite::AsyncReadExt;
 use futures_lite::future::{BoxedLocal, FutureExt};
-use glommio::net::UnixStream;
-use glommio::{LocalExecutorBuilder, Placement, PoolPlacement};
+use glommio::{CpuSet, LocalExecutorBuilder, Placement, PoolPlacement};
 use socket2::Socket;
 use thiserror::Error;
 
+use crate::rt::backend::{Backend, BackendError, Choice};
 use crate::rt::barrier;
 use crate::rt::bell::{Bell, SLOTS_MAX};
+use crate::rt::epoll;
 use crate::rt::limits;
 use crate::rt::open_sockets;
-use crate::rt::selftest::{UringError, check_io_uring};
+use crate::rt::raw_stream::RawStream;
 
 /// Options of an executor. The defaults suit all uses.
 #[derive(Clone, Debug)]
 pub struct Options {
+    /// The backend. `preempt`, `tick`, `ring_depth` and `io_memory` apply only to io_uring.
+    pub io: Choice,
     /// How long the executor polls its rings before it sleeps. This spinning occupies a whole core, so enable it only
     /// if the executor is pinned to a core that nothing else uses.
     pub spin: Duration,
@@ -132,6 +136,7 @@ impl Drop for PanicGuard {
 impl Default for Options {
     fn default() -> Self {
         Self {
+            io: Choice::Auto,
             spin: Duration::ZERO,
             preempt: Duration::from_secs(10),
             tick: Duration::from_millis(50),
@@ -142,40 +147,6 @@ impl Default for Options {
             turn: Duration::from_micros(300),
         }
     }
-}
-
-/// Why an executor did not start.
-#[derive(Debug, Error)]
-pub enum StartError {
-    /// io_uring is not available.
-    #[error(transparent)]
-    Uring(#[from] UringError),
-    /// The core cannot be used.
-    #[error("{name}: cannot run on core {core}: {message}")]
-    Core {
-        /// Name of the executor.
-        name: String,
-        /// The core asked for.
-        core: usize,
-        /// The system's error message.
-        message: String,
-    },
-    /// The limit of locked memory is too low.
-    #[error("{name}: at least 512 KiB of locked memory are needed, the limit is {limit} bytes: raise it (ulimit -l)")]
-    LockedMemory {
-        /// Name of the executor.
-        name: String,
-        /// The limit on locked memory, in bytes (`RLIMIT_MEMLOCK`).
-        limit: u64,
-    },
-    /// Any other failure, such as running out of threads or file descriptors.
-    #[error("{name}: cannot start: {message}")]
-    Other {
-        /// Name of the executor.
-        name: String,
-        /// The system's error message.
-        message: String,
-    },
 }
 
 /// The executor's future or one of its tasks panicked.
@@ -213,24 +184,26 @@ impl JoinHandle {
 }
 
 /// Runs the future that `make` returns on a dedicated executor. The executor's thread is named `name`, and is pinned to
-/// `core` if one is given.
+/// `core` if one is given and the system allows it.
 ///
 /// A new executor stalls for tens of milliseconds when it first sleeps. So this function blocks until the executor has
 /// created its io_urings and has slept once. The future starts after that stall.
 ///
 /// When the future is done, all tasks of the executor are canceled and dropped. The thread then ends, unless the
 /// executor is kept for reuse (`Options::is_pooled`).
-pub fn spawn<F, M>(name: &str, core: Option<usize>, options: Options, make: M) -> Result<JoinHandle, StartError>
+pub fn spawn<F, M>(name: &str, core: Option<usize>, options: Options, make: M) -> Result<JoinHandle, BackendError>
 where
     M: FnOnce() -> F + Send + 'static,
     F: Future<Output = ()> + 'static,
 {
-    check_io_uring()?;
-    let Options { spin, preempt, tick, ring_depth, io_memory, turn, alarm, is_pooled } = options;
-    let settings = Settings { name: name.to_owned(), core, spin, preempt, tick, ring_depth, io_memory, turn };
-    let (bell, ear) = Bell::for_executor().map_err(|error| settings.failed(&error))?;
-    let idle = is_pooled.then(|| take_from_pool(&settings)).flatten();
-    let (worker, jobs) = idle.map_or_else(|| Worker::start(settings), Ok)?;
+    let Options { io, spin, preempt, tick, ring_depth, io_memory, turn, alarm, is_pooled } = options;
+    let ((bell, ear), (worker, jobs)) = io.start(|backend| {
+        let name = name.to_owned();
+        let settings = Settings { backend, name, core, spin, preempt, tick, ring_depth, io_memory, turn };
+        let bell = Bell::for_executor()?;
+        let idle = is_pooled.then(|| take_from_pool(&settings)).flatten();
+        Ok((bell, idle.map_or_else(|| Worker::start(settings), Ok)?))
+    })?;
     let job = Job { alarm, make: Box::new(move || Box::pin(run_job(bell, ear, make))) };
     // Ignore a failed send. If the executor's thread has panicked, `join` reports the panic.
     let _ = jobs.send(job);
@@ -240,6 +213,7 @@ where
 /// The options that are fixed for the life of an executor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Settings {
+    backend: Backend,
     name: String,
     core: Option<usize>,
     spin: Duration,
@@ -248,12 +222,6 @@ struct Settings {
     ring_depth: usize,
     io_memory: usize,
     turn: Duration,
-}
-
-impl Settings {
-    fn failed(&self, error: &dyn fmt::Display) -> StartError {
-        StartError::Other { name: self.name.clone(), message: error.to_string() }
-    }
 }
 
 /// The job that one call to [`spawn`] sends to a worker thread.
@@ -273,20 +241,24 @@ struct Worker {
 
 impl Worker {
     /// Starts the thread and returns when its executor is running. On failure, no thread is left running.
-    fn start(settings: Settings) -> Result<(Self, flume::Sender<Job>), StartError> {
+    fn start(settings: Settings) -> io::Result<(Self, flume::Sender<Job>)> {
         let (jobs, pending_jobs) = flume::bounded(1);
         let (report_start, started) = flume::bounded(1);
         let (report_finish, finished) = flume::bounded(1);
         let own_settings = settings.clone();
         let thread = thread::Builder::new()
             .name(settings.name.clone())
-            .spawn(move || work(&own_settings, &pending_jobs, &report_start, &report_finish))
-            .map_err(|error| settings.failed(&error))?;
-        match started.recv().unwrap_or_else(|_| Err(settings.failed(&"its thread panicked at start"))) {
-            Ok(()) => Ok((Self { settings, thread, finished }, jobs)),
-            Err(error) => {
+            .spawn(move || work(&own_settings, &pending_jobs, &report_start, &report_finish))?;
+        match started.recv() {
+            Ok(Ok(())) => Ok((Self { settings, thread, finished }, jobs)),
+            Ok(Err(error)) => {
                 let _ = thread.join();
                 Err(error)
+            }
+            Err(flume::RecvError::Disconnected) => {
+                let panic = thread.join().expect_err("only a panic ends the thread without a report");
+                let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref().copied());
+                Err(io::Error::other(format!("the executor did not start: {}", text.unwrap_or("no reason given"))))
             }
         }
     }
@@ -308,30 +280,19 @@ fn take_from_pool(settings: &Settings) -> Option<(Worker, flume::Sender<Job>)> {
 fn work(
     settings: &Settings,
     jobs: &flume::Receiver<Job>,
-    started: &flume::Sender<Result<(), StartError>>,
+    started: &flume::Sender<io::Result<()>>,
     finished: &flume::Sender<()>,
 ) {
     // The guard and the channels must stay outside the `async` block below, so that they are dropped after a panic. If
     // any task panics, that block is leaked, and the values in it are never dropped.
     let guard = PanicGuard::default();
-    // If the seccomp filter cannot be installed, the executor still works correctly, but is slower.
-    if let Err(error) = barrier::spare_others() {
-        tracing::debug!(
-            target: "server",
-            executor = %settings.name, %error, "cannot install the seccomp filter that disables membarrier, latency may be higher"
-        );
-    }
-    let executor = match build(settings) {
-        Ok(executor) => executor,
-        Err(error) => {
-            let _ = started.send(Err(error));
-            return;
-        }
-    };
+    IS_ON_TRIAL.set(settings.backend == Backend::Uring);
+    let is_pinned = settings.core.is_some_and(limits::pin);
     limits::take_short_turns(settings.turn);
-    executor.run(async {
-        glommio::timer::sleep(Duration::from_millis(1)).await;
-        let tick = spawn_raw(keep_ticking(settings.tick));
+    let serve = async {
+        sleep(Duration::from_millis(1)).await;
+        let tick = (settings.backend == Backend::Uring).then(|| spawn_raw(keep_ticking(settings.tick)));
+        IS_ON_TRIAL.set(false);
         let _ = started.send(Ok(()));
         // `recv` blocks the thread. That is harmless, because no task has work to do between two jobs.
         while let Ok(job) = jobs.recv() {
@@ -341,61 +302,62 @@ fn work(
             guard.alarm.set(None);
             let _ = finished.send(());
         }
-        tick.cancel().await;
-    });
+        if let Some(tick) = tick {
+            tick.cancel().await;
+        }
+    };
+    let ran = match settings.backend {
+        Backend::Uring => build_glommio(settings, is_pinned).map(|executor| executor.run(serve)),
+        Backend::Epoll => epoll::Executor::new(settings.spin).map(|executor| executor.run(serve)),
+    };
+    if let Err(error) = ran {
+        let _ = started.send(Err(error));
+    }
+}
+
+/// Whether this thread is starting glommio, which reports some failures with a panic. [`spawn`] handles such a panic
+/// like an error, so a panic hook must ignore it.
+pub fn is_on_trial() -> bool {
+    IS_ON_TRIAL.get()
 }
 
 /// Runs the future that `make` returns, then drops all tasks that remain on the executor.
 async fn run_job<F: Future<Output = ()>>(bell: Arc<Bell>, ear: Socket, make: impl FnOnce() -> F) {
-    let hear = spawn_raw(answer_bell(Local::install(bell), adopt(ear)));
+    let hear = spawn_raw(answer_bell(Local::install(bell), RawStream::new(ear.into())));
     make().await;
     drop_all_tasks().await;
     hear.cancel().await;
     // Sleep briefly, so that glommio cancels the I/O of the dropped tasks before the rings go idle or are destroyed.
-    glommio::timer::sleep(Duration::from_millis(1)).await;
+    sleep(Duration::from_millis(1)).await;
     Local::uninstall();
 }
 
-fn build(settings: &Settings) -> Result<glommio::LocalExecutor, StartError> {
-    let (name, core) = (settings.name.as_str(), settings.core);
-    let placement = core.map_or(Placement::Unbound, Placement::Fixed);
-    let built = LocalExecutorBuilder::new(placement)
-        .name(name)
+fn build_glommio(settings: &Settings, is_pinned: bool) -> io::Result<glommio::LocalExecutor> {
+    // If the seccomp filter cannot be installed, the executor still works correctly, but is slower.
+    if let Err(error) = barrier::spare_others() {
+        tracing::debug!(
+            target: "server",
+            executor = %settings.name, %error, "cannot install the seccomp filter that disables membarrier, latency may be higher"
+        );
+    }
+    // glommio spins only if it has pinned the thread itself. For that, it needs to find the core in /sys.
+    let is_listed = |core: &usize| CpuSet::online().is_ok_and(|online| online.iter().any(|cpu| cpu.cpu == *core));
+    let core = settings.core.filter(|_| is_pinned && !settings.spin.is_zero()).filter(is_listed);
+    let built = LocalExecutorBuilder::new(core.map_or(Placement::Unbound, Placement::Fixed))
+        .name(&settings.name)
         .spin_before_park(settings.spin)
         .preempt_timer(settings.preempt)
         .ring_depth(settings.ring_depth)
         .io_memory(settings.io_memory)
         .blocking_thread_pool_placement(PoolPlacement::Unbound(1))
         .make();
-    built.map_err(|error| match (error, core) {
-        (glommio::GlommioError::ReactorError(glommio::ReactorErrorKind::MemLockLimit(limit, _)), _) => {
-            StartError::LockedMemory { name: name.to_owned(), limit }
+    built.map_err(|error| match io::Error::from(error) {
+        // Some kernels count all io_uring instances of a user as locked memory.
+        error if error.raw_os_error() == Some(libc::ENOMEM) => {
+            io::Error::new(error.kind(), format!("{error}; the limit of locked memory (ulimit -l) may be too low"))
         }
-        // This is also a MemLockLimit error, but glommio has converted it to io::Error, which keeps only the text.
-        (glommio::GlommioError::IoError(error), _) if error.to_string().starts_with("MemLockLimit") => {
-            let limit = limits::locked_memory().map_or(0, |limit| limit.soft);
-            StartError::LockedMemory { name: name.to_owned(), limit }
-        }
-        (error @ glommio::GlommioError::BuilderError(_), Some(core)) => {
-            StartError::Core { name: name.to_owned(), core, message: error.to_string() }
-        }
-        (error, Some(core)) if is_einval(&error) => {
-            StartError::Core { name: name.to_owned(), core, message: error.to_string() }
-        }
-        // ENOMEM may mean that the locked-memory limit is too low. Some kernels count all io_uring instances of a user
-        // against that limit.
-        (glommio::GlommioError::IoError(source), _)
-            if matches!(source.raw_os_error(), Some(libc::ENOMEM | libc::EMFILE)) =>
-        {
-            UringError::Limits { source }.into()
-        }
-        (error, _) => settings.failed(&error),
+        error => error,
     })
-}
-
-/// Whether `error` is EINVAL. `sched_setaffinity` returns that error for a core outside the process's cpuset.
-fn is_einval(error: &glommio::GlommioError<()>) -> bool {
-    matches!(error, glommio::GlommioError::IoError(error) if error.raw_os_error() == Some(libc::EINVAL))
 }
 
 /// Spawns a detached task on this executor. The task never starts within this call. It first runs after the calling
@@ -413,7 +375,7 @@ pub fn spawn_local(future: impl Future<Output = ()> + 'static) {
         future.await;
         // Detach the handle, because dropping it would cancel the task that is running this code.
         if let Some(task) = registry.upgrade().and_then(|local| local.tasks.borrow_mut().remove(&number)) {
-            drop(task.detach());
+            task.detach();
         }
     });
     local.tasks.borrow_mut().insert(number, task);
@@ -426,7 +388,7 @@ pub fn tasks_alive() -> usize {
 
 /// Sleeps for `duration`. Accurate to tens of microseconds on an idle executor, but may take longer under load.
 pub async fn sleep(duration: Duration) {
-    glommio::timer::sleep(duration).await;
+    if epoll::is_running() { epoll::sleep(duration).await } else { glommio::timer::sleep(duration).await }
 }
 
 /// Lets all other ready tasks run, and lets glommio poll its io_urings for I/O. This takes a few microseconds.
@@ -506,10 +468,34 @@ pub async fn timeout<T>(limit: Duration, future: impl Future<Output = T>) -> Opt
 
 /// Schedules a task without running it. [`glommio::spawn_local`] would run it at once, while the caller may still hold
 /// `RefCell` borrows.
-fn spawn_raw(future: impl Future<Output = ()> + 'static) -> glommio::Task<()> {
-    let queue = glommio::executor().current_task_queue();
-    let future: Pin<Box<dyn Future<Output = ()>>> = Box::pin(future);
-    glommio::spawn_local_into(future, queue).unwrap_or_else(|error| panic!("the current queue is gone: {error}"))
+fn spawn_raw(future: impl Future<Output = ()> + 'static) -> Task {
+    let future = future.boxed_local();
+    if epoll::is_running() {
+        return Task::Epoll(epoll::spawn(future));
+    }
+    let task = glommio::spawn_local_into(future, glommio::executor().current_task_queue());
+    Task::Uring(task.unwrap_or_else(|error| panic!("the current queue is gone: {error}")))
+}
+
+/// A handle to a task. It must be canceled or detached.
+enum Task {
+    Uring(glommio::Task<()>),
+    Epoll(epoll::TaskId),
+}
+
+impl Task {
+    fn detach(self) {
+        if let Self::Uring(task) = self {
+            drop(task.detach());
+        }
+    }
+
+    async fn cancel(self) {
+        match self {
+            Self::Uring(task) => _ = task.cancel().await,
+            Self::Epoll(task) => epoll::cancel(task),
+        }
+    }
 }
 
 /// The executor's `Bell` uses this slot to wake the tasks that wait for space in a full inbox.
@@ -523,6 +509,7 @@ thread_local! {
     /// thread locals. Dropping the state's glommio handles at that point would abort the process, so `ManuallyDrop`
     /// leaks the state instead.
     static LOCAL: RefCell<Option<ManuallyDrop<Rc<Local>>>> = const { RefCell::new(None) };
+    static IS_ON_TRIAL: Cell<bool> = const { Cell::new(false) };
 }
 
 /// The state of this thread's executor.
@@ -536,7 +523,7 @@ pub(crate) struct Local {
     /// Tells a task whether glommio has polled its io_urings. The counter grows each time a pending read of the wake-up
     /// socket (`bell`) completes, which happens only when glommio polls.
     looks: Cell<u64>,
-    tasks: RefCell<BTreeMap<u64, glommio::Task<()>>>,
+    tasks: RefCell<BTreeMap<u64, Task>>,
     next_task: Cell<u64>,
 }
 
@@ -655,7 +642,7 @@ pub(crate) fn ring_for_room(bell: &Bell) {
     bell.wake(ROOM_SLOT);
 }
 
-async fn answer_bell(local: Rc<Local>, mut ear: UnixStream) {
+async fn answer_bell(local: Rc<Local>, mut ear: RawStream) {
     // A read from `ear` never sees end of file. `ear` is one end of a socket pair. The other end belongs to the `Bell`
     // that other threads use to wake this executor. That `Bell` outlives this task.
     let mut heard = [0; 64];
@@ -664,7 +651,7 @@ async fn answer_bell(local: Rc<Local>, mut ear: UnixStream) {
         if !local.bell.arm() {
             continue;
         }
-        let (read, has_waited) = waiting(ear.read(&mut heard)).await;
+        let (read, has_waited) = waiting(poll_fn(|cx| ear.poll_read(cx, &mut heard))).await;
         if !matches!(read, Ok(1..)) {
             panic!("an executor's bell is broken");
         }
@@ -675,7 +662,7 @@ async fn answer_bell(local: Rc<Local>, mut ear: UnixStream) {
 
 async fn keep_ticking(period: Duration) {
     loop {
-        glommio::timer::sleep(period).await;
+        sleep(period).await;
     }
 }
 
@@ -690,11 +677,6 @@ async fn drop_all_tasks() {
             task.cancel().await;
         }
     }
-}
-
-fn adopt(socket: Socket) -> UnixStream {
-    // SAFETY: the descriptor is open, and the stream becomes its only owner.
-    unsafe { UnixStream::from_raw_fd(socket.into_raw_fd()) }
 }
 
 #[cfg(test)]
@@ -756,9 +738,16 @@ mod tests {
     }
 
     #[test]
-    fn a_core_that_does_not_exist_is_an_error() {
-        let error = spawn("nowhere", Some(100_000), Options::default(), || async {}).expect_err("no such core");
-        assert!(error.to_string().contains("core 100000"), "{error}");
+    fn an_executor_runs_on_its_core_or_unpinned() {
+        let all = limits::cores().expect("known");
+        for (core, expected) in [(all[0], vec![all[0]]), (100_000, all)] {
+            for spin in [Duration::ZERO, Duration::from_micros(50)] {
+                let expected = expected.clone();
+                let check = move || async move { assert_eq!(limits::cores().expect("known"), expected) };
+                let handle = spawn("pinned", Some(core), Options { spin, ..Options::default() }, check);
+                handle.expect("starts").join().expect("no panic");
+            }
+        }
     }
 
     #[test]

@@ -1,8 +1,13 @@
 //! Resource limits of the process (files, locked memory, cores), and thread pinning.
+//!
+//! Pinning, time slices and priorities are optimizations. A thread runs without them if the system forbids them.
 
 use std::io;
+use std::sync::Once;
 use std::thread;
 use std::time::Duration;
+
+use crate::rt::seccomp::{self, Feature};
 
 /// A limit of the process, as `ulimit` shows it; `u64::MAX` is "unlimited".
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,26 +20,30 @@ pub struct Limit {
 
 /// Raises the soft limit of open files to the hard limit, and returns the resulting limits.
 pub fn raise_open_files() -> io::Result<Limit> {
-    let limit = get(libc::RLIMIT_NOFILE)?;
+    raise(libc::RLIMIT_NOFILE)
+}
+
+/// Raises the soft limit of locked memory to the hard limit if it is below `least` bytes. Returns the resulting limits.
+pub(super) fn raise_locked_memory(least: u64) -> io::Result<Limit> {
+    let limit = get(libc::RLIMIT_MEMLOCK)?;
+    Ok(if limit.soft < least { raise(libc::RLIMIT_MEMLOCK).unwrap_or(limit) } else { limit })
+}
+
+fn raise(resource: libc::__rlimit_resource_t) -> io::Result<Limit> {
+    let limit = get(resource)?;
     if limit.soft < limit.hard {
         let raised = libc::rlimit { rlim_cur: limit.hard, rlim_max: limit.hard };
         // SAFETY: `raised` is a valid struct, and the call only reads it.
-        if unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const raised) } != 0 {
+        if unsafe { libc::setrlimit(resource, &raw const raised) } != 0 {
             return Err(io::Error::last_os_error());
         }
     }
-    get(libc::RLIMIT_NOFILE)
+    get(resource)
 }
 
 /// The limit of open files.
 pub fn open_files() -> io::Result<Limit> {
     get(libc::RLIMIT_NOFILE)
-}
-
-/// The process's limit on locked memory, in bytes. An executor starts only if the limit is at least 512 KiB, even
-/// though it actually locks just 192 KiB.
-pub fn locked_memory() -> io::Result<Limit> {
-    get(libc::RLIMIT_MEMLOCK)
 }
 
 /// The process's limit on address space, in bytes (`ulimit -v`).
@@ -71,20 +80,15 @@ pub fn cores() -> io::Result<Vec<usize>> {
 }
 
 /// Spawns a thread, pinned to `core` if given. Without `core`, the thread may run on any core of the process and has
-/// the default time slice, even if the caller is pinned. Fails if `core` is not available.
+/// the default time slice, even if the caller is pinned.
 pub fn spawn_thread<T: Send + 'static>(
     name: &str,
     core: Option<usize>,
     run: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<thread::JoinHandle<T>> {
-    if let Some(core) = core
-        && !cores()?.contains(&core)
-    {
-        return Err(io::Error::new(io::ErrorKind::NotFound, format!("{name}: cannot run on core {core}")));
-    }
     thread::Builder::new().name(name.to_owned()).spawn(move || {
         match core {
-            Some(core) => pin(core),
+            Some(core) => _ = pin(core),
             None => forget_inherited(),
         }
         run()
@@ -96,6 +100,9 @@ pub fn spawn_thread<T: Send + 'static>(
 /// all cores. If the affinity cannot be changed, the thread keeps the inherited cores, which only costs performance.
 fn forget_inherited() {
     set_turn(0);
+    if seccomp::check(Feature::Pinning).is_err() {
+        return;
+    }
     // SAFETY: an all-zero `cpu_set_t` is valid. Both calls are given the size of `set`, and access no more than that.
     unsafe {
         let mut set: libc::cpu_set_t = std::mem::zeroed();
@@ -108,8 +115,10 @@ fn forget_inherited() {
 /// Lowers the priority of this thread and of the threads that it starts later. On a busy core, such a thread gets about
 /// a tenth of the time that a normal thread gets.
 pub fn lower_priority() {
-    // SAFETY: the call takes no pointer. On Linux it affects only this thread. A failure leaves the priority unchanged.
-    unsafe { libc::nice(10) };
+    if seccomp::check(Feature::Priority).is_ok() {
+        // SAFETY: the call takes no pointer. On Linux it affects only this thread. A failure changes nothing.
+        unsafe { libc::nice(10) };
+    }
 }
 
 /// The shortest time slice that the kernel grants (see [`take_short_turns`]).
@@ -124,6 +133,9 @@ pub fn take_short_turns(turn: Duration) {
 
 /// Sets the time slice in nanoseconds; 0 restores the kernel's default.
 fn set_turn(nanos: u64) {
+    if seccomp::check(Feature::TimeSlice).is_err() {
+        return;
+    }
     let size = size_of::<libc::sched_attr>() as u32;
     // SAFETY: an all-zero sched_attr is valid, and the calls access at most its size. Thread id 0 means that they
     // affect only this thread. The policy and the niceness are written back unchanged.
@@ -142,16 +154,28 @@ fn set_turn(nanos: u64) {
     }
 }
 
-/// Pins this thread to `core`. Errors are ignored: the caller has just checked the core, and running on another one is
-/// only slower.
-fn pin(core: usize) {
-    // SAFETY: an all-zero cpu_set_t is valid. `core` fits into a cpu_set_t, because the caller found it among the cores
-    // that the process may use. `sched_setaffinity` only reads `set`.
-    unsafe {
+/// Pins this thread to `core`, and returns whether that worked. Only the first failure in the process is logged.
+pub(super) fn pin(core: usize) -> bool {
+    static LOGGED: Once = Once::new();
+    let Err(reason) = try_pin(core) else { return true };
+    LOGGED.call_once(|| {
+        tracing::info!(target: "server", core, %reason, "cannot pin threads to cores, running them unpinned");
+    });
+    false
+}
+
+fn try_pin(core: usize) -> io::Result<()> {
+    seccomp::check(Feature::Pinning)?;
+    if core >= libc::CPU_SETSIZE as usize {
+        return Err(io::Error::from_raw_os_error(libc::EINVAL));
+    }
+    // SAFETY: an all-zero cpu_set_t is valid, and `core` fits into it. `sched_setaffinity` only reads `set`.
+    let result = unsafe {
         let mut set: libc::cpu_set_t = std::mem::zeroed();
         libc::CPU_SET(core, &mut set);
-        libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &raw const set);
-    }
+        libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &raw const set)
+    };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 #[cfg(test)]
@@ -162,7 +186,6 @@ mod tests {
     fn the_open_file_limit_is_raised_to_the_hard_limit() {
         let limit = raise_open_files().expect("raised");
         assert_eq!(limit.soft, limit.hard);
-        assert!(locked_memory().expect("known").soft > 0);
     }
 
     #[test]
@@ -190,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_runs_on_its_core_or_not_at_all() {
+    fn a_thread_runs_on_its_core_or_unpinned() {
         let core = cores().expect("known")[0];
         let seen = spawn_thread("pinned", Some(core), || cores().expect("known")).expect("starts").join();
         assert_eq!(seen.expect("no panic"), [core]);
@@ -199,7 +222,7 @@ mod tests {
             move || spawn_thread("free", None, || cores().expect("known")).expect("starts").join().expect("no panic");
         let seen = spawn_thread("pinned", Some(core), free).expect("starts").join().expect("no panic");
         assert_eq!(seen, cores().expect("known"));
-        let error = spawn_thread("nowhere", Some(100_000), || ()).expect_err("no such core");
-        assert!(error.to_string().contains("core 100000"), "{error}");
+        let seen = spawn_thread("nowhere", Some(100_000), || cores().expect("known")).expect("starts").join();
+        assert_eq!(seen.expect("no panic"), cores().expect("known"));
     }
 }

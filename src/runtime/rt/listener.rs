@@ -4,18 +4,15 @@
 //! glommio's own listener is not used, for two reasons. It sets SO_REUSEPORT, which lets a second server start on the
 //! same port without an error. It can also lose a connection when an accept is canceled.
 
-use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, Shutdown, SocketAddr};
-use std::os::fd::{AsFd, AsRawFd, FromRawFd, IntoRawFd, OwnedFd};
-use std::pin::Pin;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
-use futures_lite::AsyncRead;
-use glommio::net::TcpStream;
 use socket2::{Domain, Protocol, Socket, Type};
 use thiserror::Error;
 
 use crate::rt::open_sockets;
+use crate::rt::raw_stream::RawStream;
 
 /// Why a port could not be opened.
 #[derive(Debug, Error)]
@@ -154,7 +151,9 @@ impl Listener {
             match self.try_accept() {
                 Ok(accepted) => return Ok(accepted),
                 Err(error) => match error.raw_os_error() {
-                    Some(libc::EAGAIN) => readable(self.socket.as_fd().try_clone_to_owned()?).await,
+                    Some(libc::EAGAIN) => {
+                        RawStream::new(self.socket.as_fd().try_clone_to_owned()?).has_connection().await?
+                    }
                     // The listener is still usable after these errors, so retry, as accept(2) advises.
                     Some(
                         libc::ECONNABORTED
@@ -218,18 +217,6 @@ impl PortReservation {
     pub fn address(&self) -> SocketAddr {
         self.addr
     }
-}
-
-/// Waits until the unconnected socket `fd` is readable. For a listener, that means a connection is pending.
-///
-/// glommio has no public API to wait for readability. As a workaround, this function wraps `fd` in a glommio stream and
-/// reads from that stream. The stream first waits until its descriptor is readable, and only then calls recv(2). On a
-/// listener, recv always fails, so the read consumes nothing and its error is ignored. Dropping the stream closes `fd`.
-async fn readable(fd: OwnedFd) {
-    // SAFETY: the descriptor is open, and the stream becomes its only owner.
-    let mut stream = unsafe { TcpStream::from_raw_fd(fd.into_raw_fd()) };
-    let mut none = [0; 1];
-    let _ = poll_fn(|cx| Pin::new(&mut stream).poll_read(cx, &mut none)).await;
 }
 
 #[cfg(test)]

@@ -5,28 +5,33 @@
 //!
 //! | file | purpose |
 //! |---|---|
-//! | [`executor`] | one glommio executor on a named thread; tasks, sleep, yield |
+//! | [`backend`], `selftest` | the choice between io_uring and epoll |
+//! | [`executor`] | one executor on a named thread; tasks, sleep, yield |
+//! | `epoll`, `raw_stream` | the executor without io_uring; a socket on either backend |
+//! | `seccomp` | finds the optional system calls that would kill the process |
 //! | `barrier` | disables glommio's memory barrier, which interrupts all other cores at each sleep |
 //! | `bell` | lets another thread wake an executor without glommio's cross-thread wakers |
 //! | [`inbox`] | a bounded queue between threads, with one wake-up per batch |
 //! | [`listener`], [`socket`] | TCP listeners and connections; an idle connection holds no buffer |
 //! | `open_sockets` | the sockets to shut down if an executor panics |
 //! | [`resolver`] | host name resolution on helper threads |
-//! | [`ring`] | the data folder on io_uring and O_DIRECT, for the log thread |
+//! | [`ring`] | the data folder with O_DIRECT, for the log thread |
 //! | [`read_only`] | read-only access to the data folder, for other threads and processes |
 //! | [`scratch`], [`temp_dir`] | an anonymous temporary file; a temporary directory |
 //! | [`files`] | whole files beside the data folder: backups and uploads |
 //! | [`exchange`] | atomically swaps two folders |
 //! | [`log_file`] | a text file that is rotated by size |
 //! | [`faulty`] | disk fault injection |
-//! | [`selftest`], [`limits`], [`memory`] | the machine's capabilities and resource limits |
+//! | [`limits`], [`memory`] | the machine's capabilities and resource limits |
 //! | [`interrupts`] | finds the core that handles a disk's interrupts |
-//! | [`poller`] | epoll over plain sockets, for the load generator |
+//! | [`poller`] | epoll over plain sockets, for the epoll backend and the load generator |
 //! | [`clock`], [`signal`] | the time; termination signals |
 
+pub mod backend;
 mod barrier;
 mod bell;
 pub mod clock;
+mod epoll;
 pub mod exchange;
 pub mod executor;
 pub mod faulty;
@@ -40,11 +45,13 @@ pub mod memory;
 mod open_sockets;
 pub mod poller;
 pub mod process;
+mod raw_stream;
 pub mod read_only;
 pub mod resolver;
 pub mod ring;
 pub mod scratch;
-pub mod selftest;
+mod seccomp;
+mod selftest;
 pub mod signal;
 pub mod socket;
 pub mod temp_dir;

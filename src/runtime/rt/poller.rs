@@ -1,25 +1,30 @@
-//! An epoll wrapper for the load generator. One thread waits on many plain sockets, with timeouts in nanoseconds.
+//! An epoll wrapper. One thread waits on many plain sockets, with timeouts in nanoseconds.
 //!
 //! Events are edge-triggered. After an event, the caller must read until it gets fewer bytes than it asked for.
 //! Likewise, it must write until the socket is full.
 //!
-//! The poller waits with `epoll_pwait2` (Linux 5.11), which takes a timeout in nanoseconds. `epoll_wait` takes
-//! milliseconds, which is too coarse for requests that are due every few microseconds.
+//! Timeouts use a timerfd. `epoll_wait` takes milliseconds, which is too coarse for requests that are due every few
+//! microseconds. `epoll_pwait2` takes nanoseconds, but needs Linux 5.11, and sandboxes may forbid it.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-/// The maximum number of events that one call of `Poller::wait` reports. The next call reports the remaining events.
-const EVENTS_MAX: usize = 1024;
+/// The number of events that one wait can report by default. The next wait reports the remaining events.
+const EVENTS_DEFAULT: usize = 1024;
+
+const TIMER_TOKEN: usize = usize::MAX;
 
 /// A set of sockets that epoll monitors. Closing a socket removes it from the set.
 #[derive(Debug)]
 pub struct Poller {
     epoll: OwnedFd,
+    timer: OwnedFd,
+    /// When the timer expires, until its event has arrived.
+    expiry: Option<Instant>,
     events: Vec<libc::epoll_event>,
 }
 
@@ -39,13 +44,17 @@ pub struct Ready {
 impl Poller {
     /// Creates an empty poller.
     pub fn new() -> io::Result<Self> {
-        // SAFETY: `epoll_create1` takes no pointers.
-        let fd = unsafe { libc::epoll_create1(libc::EPOLL_CLOEXEC) };
-        if fd < 0 {
-            return Err(io::Error::last_os_error());
-        }
-        // SAFETY: the descriptor was just created and has no other owner.
-        Ok(Self { epoll: unsafe { OwnedFd::from_raw_fd(fd) }, events: Vec::with_capacity(EVENTS_MAX) })
+        let own = |fd| {
+            // SAFETY: a result that is not negative is a new descriptor with no other owner.
+            if fd < 0 { Err(io::Error::last_os_error()) } else { Ok(unsafe { OwnedFd::from_raw_fd(fd) }) }
+        };
+        // SAFETY: the call takes no pointers.
+        let epoll = own(unsafe { libc::epoll_create1(libc::EPOLL_CLOEXEC) })?;
+        // SAFETY: the call takes no pointers.
+        let timer = own(unsafe { libc::timerfd_create(libc::CLOCK_MONOTONIC, libc::TFD_CLOEXEC) })?;
+        let this = Self { epoll, timer, expiry: None, events: Vec::with_capacity(EVENTS_DEFAULT) };
+        this.add(&this.timer, TIMER_TOKEN)?;
+        Ok(this)
     }
 
     /// Watches a socket until it is closed.
@@ -58,33 +67,67 @@ impl Poller {
         if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     }
 
-    /// Waits up to `at_most` for events and returns their number. Read them with [`Poller::ready`].
-    pub fn wait(&mut self, at_most: Duration) -> io::Result<usize> {
-        let timeout = libc::timespec {
-            tv_sec: libc::time_t::try_from(at_most.as_secs()).unwrap_or(libc::time_t::MAX),
-            tv_nsec: at_most.subsec_nanos().into(),
+    /// Stops watching a socket that was added.
+    pub(super) fn remove(&self, socket: &impl AsRawFd) {
+        // SAFETY: both descriptors are open, and this operation ignores the event. It cannot fail for an added socket.
+        unsafe {
+            libc::epoll_ctl(self.epoll.as_raw_fd(), libc::EPOLL_CTL_DEL, socket.as_raw_fd(), std::ptr::null_mut())
         };
+    }
+
+    /// Lets the next wait report this many sockets at once.
+    pub(super) fn reserve(&mut self, sockets: usize) {
         self.events.clear();
-        // SAFETY: the vector has capacity for EVENTS_MAX events, and the kernel writes at most that many. The timespec
-        // is only read, and no signal mask is passed.
-        let count = unsafe {
-            libc::syscall(
-                libc::SYS_epoll_pwait2,
-                self.epoll.as_raw_fd(),
-                self.events.as_mut_ptr(),
-                EVENTS_MAX as libc::c_int,
-                &raw const timeout,
-                std::ptr::null::<libc::sigset_t>(),
-                0_usize,
-            )
+        self.events.reserve(sockets + 1);
+    }
+
+    /// Waits up to `at_most` for events and returns their number. Read them with [`Poller::ready`]. May return 0 before
+    /// the time has passed.
+    pub fn wait(&mut self, at_most: Duration) -> io::Result<usize> {
+        self.wait_until(Instant::now().checked_add(at_most))
+    }
+
+    /// Like [`Poller::wait`], with a deadline or none.
+    pub(super) fn wait_until(&mut self, deadline: Option<Instant>) -> io::Result<usize> {
+        let timeout = if deadline.map_or(Ok(true), |deadline| self.set_timer(deadline))? { -1 } else { 0 };
+        self.events.clear();
+        let capacity = libc::c_int::try_from(self.events.capacity()).unwrap_or(libc::c_int::MAX);
+        let count = loop {
+            // SAFETY: the kernel writes at most `capacity` events, for which the vector has space.
+            let count =
+                unsafe { libc::epoll_wait(self.epoll.as_raw_fd(), self.events.as_mut_ptr(), capacity, timeout) };
+            match usize::try_from(count).map_err(|_| io::Error::last_os_error()) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                count => break count?,
+            }
         };
-        let Ok(count) = usize::try_from(count) else {
-            let error = io::Error::last_os_error();
-            return if error.kind() == io::ErrorKind::Interrupted { Ok(0) } else { Err(error) };
-        };
-        // SAFETY: the kernel has filled in `count` events, at most EVENTS_MAX.
+        // SAFETY: the kernel has filled in `count` events, at most `capacity`.
         unsafe { self.events.set_len(count) };
-        Ok(count)
+        self.events.retain(|event| event.u64 as usize != TIMER_TOKEN);
+        if self.events.len() < count {
+            self.expiry = None;
+        }
+        Ok(self.events.len())
+    }
+
+    /// Makes the timer expire no later than `deadline`. Returns false if the deadline has passed. A timer that expires
+    /// earlier stays as it is, so that a busy thread rarely needs this system call.
+    fn set_timer(&mut self, deadline: Instant) -> io::Result<bool> {
+        let left = deadline.saturating_duration_since(Instant::now());
+        if left.is_zero() || self.expiry.is_some_and(|expiry| expiry <= deadline) {
+            return Ok(!left.is_zero());
+        }
+        let setting = libc::itimerspec {
+            it_interval: libc::timespec { tv_sec: 0, tv_nsec: 0 },
+            it_value: libc::timespec { tv_sec: left.as_secs().cast_signed(), tv_nsec: left.subsec_nanos().into() },
+        };
+        // Setting the timer also clears its last expiration, so the descriptor is never read.
+        // SAFETY: the descriptor is open, the setting is only read, and the old setting is not requested.
+        if unsafe { libc::timerfd_settime(self.timer.as_raw_fd(), 0, &raw const setting, std::ptr::null_mut()) } != 0 {
+            return Err(io::Error::last_os_error());
+        }
+        self.expiry = Some(deadline);
+        Ok(true)
     }
 
     /// The event at index `at` from the last wait.
@@ -102,12 +145,6 @@ impl Poller {
             ended: any(libc::EPOLLRDHUP | broken),
         }
     }
-}
-
-/// Minimizes this thread's timer slack. By default the kernel may end a wait up to 50 µs late.
-pub fn wake_sharply() {
-    // SAFETY: the call takes no pointers. A failure only makes waits less precise.
-    unsafe { libc::prctl(libc::PR_SET_TIMERSLACK, 1_u64, 0, 0, 0) };
 }
 
 /// Starts a non-blocking connect. The socket becomes writable when the attempt ends, and `take_error` reports a

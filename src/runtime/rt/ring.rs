@@ -1,7 +1,10 @@
-//! The log thread's access to the data folder, through io_uring and O_DIRECT.
+//! The log thread's access to the data folder, with O_DIRECT.
 //!
 //! One thread owns the ring and sleeps in [`Disk::wait`]. It wakes when an operation completes or a message arrives in
 //! its inbox. For messages, the ring polls an eventfd (the [`Doorbell`]).
+//!
+//! **Without io_uring**, two helper threads take the ring's place (`queue.rs`). They make the same operations as
+//! blocking system calls. The log thread then makes every small durable write itself. Everything else is the same.
 //!
 //! **Durable writes** ([`Durability`]) use either RWF_DSYNC or fdatasync, depending on the device. RWF_DSYNC is used if
 //! the device supports FUA (force unit access) or has no volatile cache. That covers most NVMe devices. A durable write
@@ -61,7 +64,9 @@
 //! **In-flight buffers.** The kernel holds pointers into the blocks of pending writes. Each block stays in `under_way`
 //! until its write completes. When the ring is dropped, it waits for all pending writes.
 
+mod call;
 mod folder;
+mod queue;
 
 use std::collections::BTreeMap;
 use std::ffi::CString;
@@ -74,8 +79,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use io_uring::{IoUring, opcode, squeue, types};
-
+use self::call::Call;
 pub use self::folder::{Durability, LOCK_FILE, OpenError, Options};
 use zoo_core::storage::disk::{
     BLOCK_LEN, BlockBuf, Completion, Disk, DiskError, FileEntry, FileId, NameOperation, Operation, Took, UNDER_WAY_MAX,
@@ -85,28 +89,19 @@ use zoo_core::storage::log::marker::MARKER_NAME;
 use zoo_core::storage::log::segment_sequence;
 
 use self::folder::{LockedFolder, drop_cache, free_bytes, is_same, reserve, write_in_place};
+use self::queue::{CALL_LEN_MAX, Queue};
 use crate::rt::bell::Bell;
 use crate::rt::inbox::Doorbell;
-use crate::rt::selftest::{UringError, check_io_uring};
 
 /// The test file that is written, read back and removed at startup.
 const PROBE_FILE: &str = ".zoo-server.probe";
-/// Size of the ring: enough for all in-flight operations and the doorbell, with a margin.
-const ENTRIES: u32 = 64;
-const _: () = assert!(ENTRIES as usize > UNDER_WAY_MAX);
-/// The `user_data` value of the ring entry that polls the doorbell's eventfd. For a disk operation, `user_data` is the
-/// operation's index in `under_way`.
-const BELL_DATA: u64 = u64::MAX;
-/// A durable write of up to this many bytes may use a blocking system call. Longer writes always use the ring. The
-/// module documentation gives the reason.
-const CALL_LEN_MAX: usize = 128 << 10;
 /// The maximum number of bytes per read call.
 const READ_LEN: usize = 1 << 20;
 const _: () = assert!(READ_LEN.is_multiple_of(BLOCK_LEN));
 
-/// Performs disk I/O on an open data directory through io_uring. See the module documentation.
+/// Performs disk I/O on an open data directory. See the module documentation.
 pub struct Ring {
-    ring: IoUring,
+    queue: Queue,
     /// The log folder, then the snapshot folder if it is separate.
     folders: Vec<LockedFolder>,
     spin: Duration,
@@ -120,8 +115,6 @@ pub struct Ring {
     /// Operations that completed synchronously and have not been collected.
     finished: Vec<Completion>,
     bell: Arc<Bell>,
-    /// Whether a poll of the bell's eventfd has been queued and has not completed yet.
-    bell_polled: bool,
     /// An aligned buffer for unaligned reads, which O_DIRECT would otherwise reject.
     scratch: BlockBuf,
 }
@@ -172,7 +165,6 @@ impl Ring {
     /// Creates the folder if it is missing, locks it, and checks that a test block can be written and read back. Does
     /// the same for a separate snapshot folder.
     pub fn open(folder: &Path, options: &Options) -> Result<Self, OpenError> {
-        check_io_uring()?;
         let mut folders = vec![LockedFolder::open(folder, options)?];
         if let Some(other) = options.snapshot_folder.as_deref().filter(|other| *other != folder) {
             fs::create_dir_all(other).map_err(|source| OpenError::Folder {
@@ -186,14 +178,13 @@ impl Ring {
                 folders.push(LockedFolder::open(other, options)?);
             }
         }
-        let ring = IoUring::new(ENTRIES).map_err(UringError::from_setup)?;
         let bell = Bell::for_ring().map_err(|source| OpenError::Folder {
             folder: folder.to_owned(),
             action: "creating an eventfd",
             source,
         })?;
         let mut this = Self {
-            ring,
+            queue: options.io.start(|backend| Queue::new(backend, &bell))?,
             folders,
             spin: options.spin,
             files: BTreeMap::new(),
@@ -202,7 +193,6 @@ impl Ring {
             unsynced: Vec::new(),
             finished: Vec::new(),
             bell,
-            bell_polled: false,
             scratch: BlockBuf::zeroed(0),
         };
         for folder in 0..this.folders.len() {
@@ -375,38 +365,14 @@ impl Ring {
         Ok(len)
     }
 
-    /// Submits the queued entries and waits for `want` completions. EAGAIN and EBUSY do not count as errors: the
-    /// entries then stay queued, and the next wait submits them.
-    fn enter(&mut self, want: usize) -> io::Result<()> {
-        match self.ring.submit_and_wait(want) {
-            Ok(_) => Ok(()),
-            Err(error) if matches!(error.raw_os_error(), Some(libc::EINTR | libc::EAGAIN | libc::EBUSY)) => Ok(()),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Moves the ring's completed operations to `done`. Returns whether another thread has signaled the doorbell to
-    /// wake this thread.
-    fn collect(&mut self, done: &mut Vec<Completion>) -> bool {
-        let mut rung = false;
-        let mut finished = [(0, 0); UNDER_WAY_MAX + 1];
+    /// Moves the completed operations to `done`.
+    fn collect(&mut self, done: &mut Vec<Completion>) {
         loop {
-            let mut count = 0;
-            for entry in self.ring.completion().take(finished.len()) {
-                finished[count] = (entry.user_data(), entry.result());
-                count += 1;
+            while let Some((data, result)) = self.queue.next_outcome(&self.bell) {
+                self.complete(data, result, done);
             }
-            if count == 0 {
-                return rung;
-            }
-            for &(data, result) in &finished[..count] {
-                if data == BELL_DATA {
-                    self.bell_polled = false;
-                    self.bell.silence();
-                    rung = true;
-                } else {
-                    self.complete(data, result, done);
-                }
+            if self.unsynced.is_empty() {
+                return;
             }
             self.sync_written(done);
         }
@@ -530,17 +496,6 @@ impl Ring {
         slot
     }
 
-    /// Makes the ring poll the doorbell's eventfd, so that a new message wakes the thread. Does nothing if such a poll
-    /// is already queued.
-    fn poll_bell(&mut self) {
-        if !self.bell_polled {
-            let poll = opcode::PollAdd::new(types::Fd(self.bell.event_fd()), libc::POLLIN as u32).build();
-            // SAFETY: a poll entry contains no pointers.
-            unsafe { self.push(&poll.user_data(BELL_DATA)) };
-            self.bell_polled = true;
-        }
-    }
-
     /// Whether this thread must call fdatasync after a write to make the write to this file durable.
     fn syncs_itself(&self, file: FileId) -> bool {
         self.folders[self.file(file).folder].durability == Durability::WriteThenSync
@@ -560,17 +515,6 @@ impl Ring {
 
     fn is_idle(&self) -> bool {
         self.under_way.iter().all(Option::is_none)
-    }
-
-    /// Adds an entry to the ring's submission queue. The queue always has room. It is large enough for all in-flight
-    /// disk operations, plus the entry that polls for new messages.
-    ///
-    /// # Safety
-    /// The memory that the entry points to must stay valid until the operation completes.
-    unsafe fn push(&mut self, entry: &squeue::Entry) {
-        // SAFETY: the caller guarantees that the entry's memory lives until the operation completes.
-        let pushed = unsafe { self.ring.submission().push(entry) };
-        assert!(pushed.is_ok(), "all {ENTRIES} ring entries are in use");
     }
 }
 
@@ -685,48 +629,37 @@ impl Disk for Ring {
             }
             operation => operation,
         };
-        let fd = types::Fd(self.file(file).file.as_raw_fd());
-        let (entry, kind) = match operation {
+        let fd = self.file(file).file.as_raw_fd();
+        let (call, kind) = match operation {
             Operation::Write { offset, block, durable } => {
                 let len = check_aligned(offset, &block);
-                let durability = self.folders[self.file(file).folder].durability;
-                let through = durable && durability == Durability::WriteThrough;
-                let entry = opcode::Write::new(fd, block.bytes().as_ptr(), len)
-                    .offset(offset)
-                    .rw_flags(if through { libc::RWF_DSYNC } else { 0 })
-                    .build();
-                (entry, Kind::Write { offset, block, durable, sync: durable && !through })
+                let through = durable && !self.syncs_itself(file);
+                let flags = if through { libc::RWF_DSYNC } else { 0 };
+                let call = Call::Write { fd, bytes: block.bytes().as_ptr(), len, offset, flags };
+                (call, Kind::Write { offset, block, durable, sync: durable && !through })
             }
-            Operation::Sync => (opcode::Fsync::new(fd).flags(types::FsyncFlags::DATASYNC).build(), Kind::Sync),
-            Operation::Free { offset, len } => {
-                let entry = opcode::Fallocate::new(fd, len)
-                    .offset(offset)
-                    .mode(libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE)
-                    .build();
-                (entry, Kind::Free)
-            }
+            Operation::Sync => (Call::SyncData(fd), Kind::Sync),
+            Operation::Free { offset, len } => (Call::PunchHole { fd, offset, len }, Kind::Free),
             Operation::Read { offset, mut block } => {
                 let len = check_aligned(offset, &block);
-                let entry = opcode::Read::new(fd, block.bytes_mut().as_mut_ptr(), len).offset(offset).build();
-                (entry, Kind::Read { offset, block })
+                (Call::Read { fd, bytes: block.bytes_mut().as_mut_ptr(), len, offset }, Kind::Read { offset, block })
             }
         };
         self.under_way[slot] = Some(UnderWay { token, what: What::File(file, kind), since: Instant::now() });
         // SAFETY: the block and the file stay valid until the operation completes. The block's bytes are on the heap,
         // so they stay in place when the block moves into `under_way`. Until the completion, no other code touches
         // these bytes, and `close` refuses to close the file. Dropping the ring also waits for the completion.
-        unsafe { self.push(&entry.user_data(slot as u64)) };
-        self.enter(0).map_err(|error| disk_error("submit", &self.file(file).name, 0, &error))
+        let submitted = unsafe { self.queue.submit(call, slot as u64) };
+        submitted.map_err(|error| disk_error("submit", &self.file(file).name, 0, &error))
     }
 
     fn submit_names(&mut self, operation: NameOperation, token: u64) -> Result<(), DiskError> {
         let slot = self.free_slot();
-        let (entry, what) = match operation {
+        let (call, what) = match operation {
             NameOperation::Remove(name) => {
                 let path = self.path_to_change(&name);
                 let path = CString::new(path.as_os_str().as_bytes()).expect("a path that opened files has no NUL");
-                let entry = opcode::UnlinkAt::new(types::Fd(libc::AT_FDCWD), path.as_ptr()).build();
-                (entry, What::Remove { name, _path: path })
+                (Call::Unlink(path.as_ptr()), What::Remove { name, _path: path })
             }
             NameOperation::Sync => {
                 let Some(changed) = self.folders.iter().position(|folder| folder.is_changed) else {
@@ -735,39 +668,23 @@ impl Disk for Ring {
                 };
                 let changed_folder = &mut self.folders[changed];
                 changed_folder.is_changed = false;
-                let entry = opcode::Fsync::new(types::Fd(changed_folder.directory.as_raw_fd())).build();
-                (entry, What::SyncNames(changed))
+                (Call::SyncAll(changed_folder.directory.as_raw_fd()), What::SyncNames(changed))
             }
         };
         self.under_way[slot] = Some(UnderWay { token, what, since: Instant::now() });
-        // SAFETY: the entry refers to a path or to a directory's descriptor, and both stay valid until the operation
+        // SAFETY: the call refers to a path or to a directory's descriptor, and both stay valid until the operation
         // completes. `under_way` owns the path until then. The path's bytes are on the heap, so moving the string does
         // not move them. The directory stays open until the ring is dropped, and the drop waits for the operation to
         // complete.
-        unsafe { self.push(&entry.user_data(slot as u64)) };
-        self.enter(0).map_err(|error| disk_error("submit", ".", 0, &error))
+        let submitted = unsafe { self.queue.submit(call, slot as u64) };
+        submitted.map_err(|error| disk_error("submit", ".", 0, &error))
     }
 
     fn pause(&mut self, limit: Duration) {
-        if !self.finished.is_empty() || !self.ring.completion().is_empty() {
-            return;
+        if self.finished.is_empty() {
+            // The next `wait` reports any error.
+            let _ = self.queue.sleep(&self.bell, Some(limit));
         }
-        if !self.bell.arm() {
-            return;
-        }
-        // Wait with ppoll, because io_uring's own wait does not accept a timeout before Linux 5.11.
-        let poll = |fd| libc::pollfd { fd, events: libc::POLLIN, revents: 0 };
-        let mut awaited = [poll(self.bell.event_fd()), poll(self.ring.as_raw_fd())];
-        let until = libc::timespec { tv_sec: limit.as_secs().cast_signed(), tv_nsec: limit.subsec_nanos().into() };
-        // SAFETY: both descriptors are open, the array and the timeout outlive the call, and no signal mask is passed.
-        // The next `wait` reports any error.
-        unsafe { libc::ppoll(awaited.as_mut_ptr(), awaited.len() as libc::nfds_t, &raw const until, std::ptr::null()) };
-        if awaited[0].revents != 0 {
-            // Reset the bell's eventfd, or the next pause would end at once. The wake-up is not lost: a later call to
-            // `wait` finds it in the bell's state bits.
-            self.bell.silence();
-        }
-        self.bell.disarm();
     }
 
     fn wait(&mut self, block: bool, done: &mut Vec<Completion>) -> Result<(), DiskError> {
@@ -775,7 +692,8 @@ impl Disk for Ring {
         done.append(&mut self.finished);
         let mut spin_until = (block && !self.spin.is_zero()).then(|| Instant::now() + self.spin);
         loop {
-            let rung = self.collect(done) | (self.bell.take() != 0);
+            self.collect(done);
+            let rung = self.bell.take() != 0;
             if rung || done.len() > before || !block {
                 return Ok(());
             }
@@ -784,13 +702,7 @@ impl Disk for Ring {
                 std::hint::spin_loop();
                 continue;
             }
-            self.poll_bell();
-            if !self.bell.arm() {
-                continue;
-            }
-            let entered = self.enter(1);
-            self.bell.disarm();
-            entered.map_err(|error| disk_error("wait", ".", 0, &error))?;
+            self.queue.sleep(&self.bell, None).map_err(|error| disk_error("wait", ".", 0, &error))?;
         }
     }
 }
@@ -799,8 +711,7 @@ impl Drop for Ring {
     fn drop(&mut self) {
         let mut done = Vec::new();
         while !self.is_idle() {
-            self.collect(&mut done);
-            if !self.is_idle() && self.enter(1).is_err() {
+            if self.wait(true, &mut done).is_err() {
                 // Leak the blocks, because the kernel may still access them.
                 std::mem::forget(std::mem::replace(&mut self.under_way, [const { None }; UNDER_WAY_MAX]));
             }

@@ -1,126 +1,66 @@
-//! Checks at startup that io_uring is usable, and tells the operator what to change if it is not.
+//! Checks that io_uring is usable before glommio runs. If it is not, glommio panics or ends the process.
 
 use std::io;
 
-use thiserror::Error;
+use io_uring::{IoUring, Probe, opcode};
 
-/// Why io_uring cannot be used.
-#[derive(Debug, Error)]
-pub enum UringError {
-    /// A security policy of the system forbids io_uring.
-    #[error(
-        "io_uring is forbidden here ({source}). {hint} The server needs the system calls io_uring_setup, io_uring_enter \
-         and io_uring_register"
-    )]
-    Forbidden {
-        /// The system's error.
-        source: io::Error,
-        /// Tells the operator which setting to change.
-        hint: &'static str,
-    },
-    /// The kernel lacks io_uring or a required operation.
-    #[error("this kernel's io_uring is too old or missing ({what}): Linux 5.10 or newer is needed")]
-    TooOld {
-        /// What is missing.
-        what: String,
-    },
-    /// The limit of locked memory or open files is too low.
-    #[error(
-        "cannot create an io_uring: {source}. Raise this user's limits: locked memory (ulimit -l), open files (ulimit -n)"
-    )]
-    Limits {
-        /// The system's error.
-        source: io::Error,
-    },
-}
+use crate::rt::limits;
+use crate::rt::seccomp::{self, Feature};
 
-const SYSCTL: &str = "/proc/sys/kernel/io_uring_disabled";
+/// glommio refuses to start with a lower limit of locked memory, although an executor locks only 192 KiB.
+const LOCKED_MEMORY_MIN: u64 = 512 << 10;
 
-impl UringError {
-    /// Classifies an error of io_uring_setup.
-    pub(crate) fn from_setup(source: io::Error) -> Self {
-        match source.raw_os_error() {
-            Some(libc::ENOSYS) => Self::Forbidden {
-                source,
-                hint: "Either the kernel is older than Linux 5.1, or a container's seccomp profile hides it: allow it there \
-                       (docker run --security-opt seccomp=<profile that allows io_uring>).",
-            },
-            Some(libc::EPERM | libc::EACCES) => Self::Forbidden { source, hint: forbidden_hint() },
-            _ => Self::Limits { source },
-        }
+/// The operations that glommio demands (`GLOMMIO_URING_OPS` in its `sys/uring.rs`), and the cancellation that it uses
+/// without a check. The log's ring needs no others.
+const OPERATIONS: [u8; 24] = [
+    opcode::Nop::CODE,
+    opcode::Readv::CODE,
+    opcode::Writev::CODE,
+    opcode::Fsync::CODE,
+    opcode::ReadFixed::CODE,
+    opcode::WriteFixed::CODE,
+    opcode::PollAdd::CODE,
+    opcode::PollRemove::CODE,
+    opcode::SendMsg::CODE,
+    opcode::RecvMsg::CODE,
+    opcode::Timeout::CODE,
+    opcode::TimeoutRemove::CODE,
+    opcode::Accept::CODE,
+    opcode::LinkTimeout::CODE,
+    opcode::Connect::CODE,
+    opcode::Fallocate::CODE,
+    opcode::OpenAt::CODE,
+    opcode::Close::CODE,
+    opcode::Statx::CODE,
+    opcode::Read::CODE,
+    opcode::Write::CODE,
+    opcode::Send::CODE,
+    opcode::Recv::CODE,
+    opcode::AsyncCancel::CODE,
+];
+
+/// Creates a small ring, probes for the required operations and runs one. The error says which step failed.
+pub(super) fn check_io_uring() -> io::Result<()> {
+    let failed = |call| move |error: io::Error| io::Error::new(error.kind(), format!("{call}: {error}"));
+    seccomp::check(Feature::Uring)?;
+    let mut ring = IoUring::new(4).map_err(failed("io_uring_setup"))?;
+    let mut probe = Probe::new();
+    ring.submitter().register_probe(&mut probe).map_err(failed("io_uring_register"))?;
+    if let Some(missing) = OPERATIONS.into_iter().find(|&code| !probe.is_supported(code)) {
+        return Err(io::Error::other(format!("the kernel lacks operation {missing}")));
     }
-}
-
-fn forbidden_hint() -> &'static str {
-    match std::fs::read_to_string(SYSCTL).as_deref().map(str::trim) {
-        Ok("1") => {
-            "The sysctl kernel.io_uring_disabled is 1: set it to 0, or add this user's group to kernel.io_uring_group."
-        }
-        Ok("2") => "The sysctl kernel.io_uring_disabled is 2: set it to 0.",
-        _ => {
-            "A seccomp profile (containers) or a security module forbids it: allow it there \
-             (docker run --security-opt seccomp=<profile that allows io_uring>)."
-        }
+    // SAFETY: the entry contains no pointers.
+    unsafe { ring.submission().push(&opcode::Nop::new().build()) }.expect("the ring is empty");
+    ring.submit_and_wait(1).map_err(failed("io_uring_enter"))?;
+    if ring.completion().next().is_none_or(|entry| entry.result() != 0) {
+        return Err(io::Error::other("an empty operation failed"));
     }
-}
-
-/// Creates a small ring and probes for the required operations.
-pub fn check_io_uring() -> Result<(), UringError> {
-    use io_uring::opcode;
-
-    let ring = io_uring::IoUring::new(2).map_err(UringError::from_setup)?;
-    let mut probe = io_uring::Probe::new();
-    ring.submitter()
-        .register_probe(&mut probe)
-        .map_err(|error| UringError::TooOld { what: format!("it cannot be probed: {error}") })?;
-    let wanted = [
-        (opcode::PollAdd::CODE, "poll"),
-        (opcode::Write::CODE, "write"),
-        (opcode::Fsync::CODE, "fsync"),
-        (opcode::Timeout::CODE, "timeout"),
-        (opcode::AsyncCancel::CODE, "cancel"),
-        (opcode::Recv::CODE, "recv"),
-    ];
-    match wanted.iter().find(|(code, _)| !probe.is_supported(*code)) {
-        None => Ok(()),
-        Some((_, name)) => Err(UringError::TooOld { what: format!("no {name}") }),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::rt::barrier::answer_for_kernel;
-
-    #[test]
-    fn setup_errors_name_the_restriction_to_lift() {
-        let error = UringError::from_setup(io::Error::from_raw_os_error(libc::EPERM)).to_string();
-        assert!(error.contains("io_uring_setup") && error.contains("seccomp"), "{error}");
-        let error = UringError::from_setup(io::Error::from_raw_os_error(libc::ENOMEM)).to_string();
-        assert!(error.contains("ulimit -l"), "{error}");
-    }
-
-    #[test]
-    fn ring_and_executor_report_forbidden_io_uring_without_panicking() {
-        for errno in [libc::EPERM, libc::ENOSYS] {
-            std::thread::spawn(move || {
-                // Imitate a container's seccomp profile.
-                answer_for_kernel(libc::SYS_io_uring_setup, None, errno).expect("a filter is allowed");
-                let folder = tempfile::tempdir().expect("a folder");
-                let ring = crate::rt::ring::Ring::open(folder.path(), &crate::rt::ring::Options::default());
-                let executor =
-                    crate::rt::executor::spawn("forbidden", None, crate::rt::executor::Options::default(), || async {});
-                for words in [ring.err().expect("refused").to_string(), executor.expect_err("refused").to_string()] {
-                    assert!(words.contains("seccomp") && words.contains("io_uring is forbidden"), "{words}");
-                }
-            })
-            .join()
-            .expect("an error instead of a panic");
-        }
-    }
-
-    #[test]
-    fn this_machine_passes() {
-        check_io_uring().expect("the tests need io_uring");
+    match limits::raise_locked_memory(LOCKED_MEMORY_MIN).map_err(failed("getrlimit"))?.soft {
+        LOCKED_MEMORY_MIN.. => Ok(()),
+        limit => Err(io::Error::other(format!(
+            "the limit of locked memory (ulimit -l) is {} KiB, below {} KiB",
+            limit >> 10,
+            LOCKED_MEMORY_MIN >> 10
+        ))),
     }
 }

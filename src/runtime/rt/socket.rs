@@ -1,4 +1,4 @@
-//! A TCP connection within one executor. An idle connection holds no buffer, only a pending poll in the ring.
+//! A TCP connection within one executor. An idle connection holds no buffer, only a pending poll.
 //!
 //! A read waits until the poll reports data. It then receives the data into a large scratch buffer, so that one read
 //! returns all requests that have arrived. All connections of the executor share that buffer.
@@ -8,23 +8,21 @@
 //!
 //! A read costs only one system call: glommio's stream calls recv(2). If the received data does not fill the buffer,
 //! glommio immediately queues a poll in the ring to wait for more. That poll needs no system call of its own, because
-//! the executor submits all queued entries together anyway.
+//! the executor submits all queued entries together anyway. With epoll, such a read is likewise followed by a wait.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;
 use std::net::{Shutdown, SocketAddr};
-use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, IntoRawFd};
-use std::pin::Pin;
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures_lite::{AsyncRead, AsyncWrite};
-use glommio::net::TcpStream;
 use socket2::{SockRef, TcpKeepalive};
 
 use crate::rt::listener::Accepted;
 use crate::rt::open_sockets;
+use crate::rt::raw_stream::RawStream;
 
 /// The maximum number of bytes per read.
 pub const READ_MAX: usize = 256 * 1024;
@@ -42,7 +40,7 @@ thread_local! {
 /// poll in the io_uring also holds the socket. The connection would stay open until the ring releases the socket.
 #[derive(Debug)]
 pub struct Stream {
-    stream: RefCell<TcpStream>,
+    stream: RefCell<RawStream>,
     peer: SocketAddr,
     reading: Cell<bool>,
     writing: Cell<bool>,
@@ -58,24 +56,23 @@ impl Stream {
         // Ignore errors: this call fails if the connection was already reset, and the first read reports that.
         let _ = SockRef::from(&accepted.fd).set_nodelay(true);
         open_sockets::register(accepted.fd.as_raw_fd());
-        // SAFETY: the descriptor is open, and the stream becomes its only owner.
-        let stream = unsafe { TcpStream::from_raw_fd(accepted.fd.into_raw_fd()) };
+        let stream = RawStream::new(accepted.fd);
         Self { stream: RefCell::new(stream), peer: accepted.peer, reading: Cell::new(false), writing: Cell::new(false) }
     }
 
     /// Connects to `peer`, and times out after `limit`.
     pub async fn connect(peer: SocketAddr, limit: Duration) -> io::Result<Self> {
-        let stream = TcpStream::connect_timeout(peer, limit).await.map_err(io::Error::from)?;
+        let stream = RawStream::connect(peer, limit).await?;
         // If `peer` is a local port without a listener, Linux may pick that same port as the source port. The socket is
         // then connected to itself. Reject this connection, because it would keep a server from starting on that port.
         // SAFETY: the stream owns the descriptor and lives as long as the borrow.
-        let own = SockRef::from(&unsafe { BorrowedFd::borrow_raw(stream.as_raw_fd()) }).local_addr()?;
-        if own.as_socket() == Some(peer) {
+        let fd = unsafe { BorrowedFd::borrow_raw(stream.as_raw_fd()) };
+        if SockRef::from(&fd).local_addr()?.as_socket() == Some(peer) {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
         // Ignore errors. `set_nodelay` fails if the connection was already reset, and the first read will report that
         // reset.
-        let _ = stream.set_nodelay(true);
+        let _ = SockRef::from(&fd).set_nodelay(true);
         open_sockets::register(stream.as_raw_fd());
         Ok(Self { stream: RefCell::new(stream), peer, reading: Cell::new(false), writing: Cell::new(false) })
     }
@@ -151,7 +148,7 @@ impl Stream {
     pub async fn write(&self, bytes: &[u8]) -> io::Result<usize> {
         assert!(!bytes.is_empty(), "empty write");
         let _one = Exclusive::claim(&self.writing, "two tasks write to one connection");
-        poll_fn(|cx| Pin::new(&mut *self.stream.borrow_mut()).poll_write(cx, bytes)).await
+        poll_fn(|cx| self.stream.borrow_mut().poll_write(cx, bytes)).await
     }
 
     /// Writes all of `bytes`, waiting as needed.
@@ -181,7 +178,7 @@ impl Stream {
     }
 
     fn poll_read(&self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *self.stream.borrow_mut()).poll_read(cx, buffer)
+        self.stream.borrow_mut().poll_read(cx, buffer)
     }
 
     fn fd(&self) -> BorrowedFd<'_> {

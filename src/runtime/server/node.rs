@@ -24,6 +24,7 @@ use zoo_core::storage::disk::BLOCK_LEN;
 use zoo_core::storage::log::format::SEGMENT_LEN_MAX;
 use zoo_core::zab::{History, HistoryOptions};
 
+use crate::rt::backend::BackendError;
 use crate::rt::executor::{self, Alarm, JoinHandle, spawn_local};
 use crate::rt::inbox::{self, Receiver, Sender};
 use crate::rt::listener::{BindError, Listener};
@@ -89,7 +90,7 @@ pub enum StartError {
     Storage(#[from] StorageError),
     /// An executor could not be started.
     #[error(transparent)]
-    Executor(#[from] executor::StartError),
+    Executor(#[from] BackendError),
     /// A thread could not be started.
     #[error("a thread could not be started: {0}")]
     Thread(std::io::Error),
@@ -335,8 +336,13 @@ fn spawn_executors(
 ) -> Result<(), StartError> {
     let ExecutorParts { replica, replica_inbox, wiring, shard_inboxes, doors, doorman_inbox } = parts;
     let cores = &options.cores;
-    let executor_options =
-        |turn| executor::Options { spin: cores.spin, turn, alarm: Some(senders.alarm()), ..hosting.executor_options() };
+    let executor_options = |turn| executor::Options {
+        io: options.io,
+        spin: cores.spin,
+        turn,
+        alarm: Some(senders.alarm()),
+        ..hosting.executor_options()
+    };
     let (standing, version, shared) = (replica.standing(), replica.published_version().clone(), wiring.shared.clone());
     let replica = move || replica_shell::run(replica, replica_inbox, wiring);
     // If the first shard and the replica share a core, they also share an executor. Their messages then need no thread

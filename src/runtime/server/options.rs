@@ -17,6 +17,7 @@ use zoo_core::tree;
 
 use super::audit;
 use crate::admin;
+use crate::rt::backend::Choice;
 use crate::rt::memory::Memory;
 use crate::rt::{clock, process};
 use crate::tls;
@@ -46,6 +47,8 @@ pub struct Options {
     pub session_keys: bool,
     /// Assignment of threads to cores.
     pub cores: Cores,
+    /// The I/O backend (`zoo.io`).
+    pub io: Choice,
     /// Maximum number of client connections from one address (`maxClientCnxns`). 0 means no limit.
     pub connections_per_address_max: u32,
     /// Maximum number of client connections in total (`maxCnxns`). 0 means no limit.
@@ -123,6 +126,7 @@ impl Options {
                 seed: process::random(),
             },
             cores,
+            io: Choice::Auto,
             storage: storage::core::Options::default(),
             sync_warning: SYNC_WARNING,
             tree: tree::Options { hash_seed, digest_enabled: true, owners: pipeline.owners() },

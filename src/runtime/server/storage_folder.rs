@@ -49,6 +49,7 @@ pub(super) struct Recovered {
 /// Opens and locks the folder.
 pub(super) fn open(options: &Options) -> Result<Folder, OpenError> {
     let how = ring::Options {
+        io: options.io,
         spin: options.cores.spin,
         snapshot_folder: Some(options.snapshot_folder.clone()),
         ..ring::Options::default()

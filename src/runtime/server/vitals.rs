@@ -11,6 +11,8 @@ use zoo_core::ids::ServerId;
 use zoo_core::replica::message::{Condition, Standing};
 use zoo_core::time::Instant;
 
+use crate::rt::backend::Choice;
+
 use super::disk_watch::DiskWatch;
 use super::options::Options;
 use crate::admin::health::{Health, Role, State};
@@ -35,6 +37,7 @@ pub(super) struct Vitals {
     /// The replica's condition, and when it was published.
     replica: Mutex<(Condition, Instant)>,
     disk: Arc<DiskWatch>,
+    io: Choice,
     id: Option<ServerId>,
     leader_serves: bool,
     late_after: Duration,
@@ -56,11 +59,17 @@ impl Vitals {
             id: condition.ensemble.is_some().then_some(options.server_id),
             replica: Mutex::new((condition, now)),
             disk,
+            io: options.io,
             leader_serves: options.shard.leader_serves,
             late_after: (tick * LATE_TICKS).max(LATE_MIN),
             // Allow more than `initLimit`, because loading the leader's snapshot may keep the replica busy that long.
             stuck_after: tick.saturating_mul(STUCK_TICKS.max(init_limit.saturating_mul(2))).max(STUCK_MIN),
         }
+    }
+
+    /// The name of the I/O backend.
+    pub(super) fn io_backend(&self) -> &'static str {
+        self.io.backend().name()
     }
 
     /// Records that a shard is running.
@@ -99,6 +108,7 @@ impl Vitals {
             leader: ensemble.and_then(|ensemble| ensemble.leader),
             voters: ensemble.map(|ensemble| ensemble.voters),
             synced_voters: condition.synced_voters,
+            io: Some(self.io_backend().to_owned()),
             warnings: warnings(&condition),
             ..Health::new(state)
         }

@@ -19,10 +19,12 @@ use crate::http::{self, Interface};
 pub(super) fn start_failed(error: &StartError, config: &Config) -> Failure {
     let (code, place, advice) = match error {
         StartError::Bind(error) => (EXIT_FAILED, None, Some(bind(error).to_owned())),
+        StartError::Folder(OpenError::Backend(_)) | StartError::Executor(_) | StartError::Thread(_) => {
+            (EXIT_FAILED, None, None)
+        }
         // No location is added, because these errors already name the folder.
         StartError::Folder(error) => (EXIT_DATA, None, folder(error).map(str::to_owned)),
         StartError::Storage(error) => (EXIT_DATA, Some(folders(config)), Some(storage(error, config))),
-        StartError::Executor(_) | StartError::Thread(_) => (EXIT_FAILED, None, None),
     };
     Failure::new(code, error, place.as_ref().map(|place| place as &dyn Display), advice.as_deref())
 }
@@ -70,7 +72,7 @@ fn folder(error: &OpenError) -> Option<&'static str> {
         }),
         OpenError::Rotten { .. } => Some("replace the disk, or set another dataDir (and dataLogDir)"),
         // No advice is added, because the messages of these errors already include it.
-        OpenError::Uring(_) | OpenError::Misplaced { .. } => None,
+        OpenError::Backend(_) | OpenError::Misplaced { .. } => None,
     }
 }
 

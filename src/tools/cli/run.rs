@@ -8,7 +8,7 @@ use std::thread;
 use zoo_core::storage::apache::restore::Outcome;
 use zoo_runtime::admin::version::VERSION;
 use zoo_runtime::rt::signal::{self, Signal};
-use zoo_runtime::rt::{limits, process};
+use zoo_runtime::rt::{executor, limits, process};
 use zoo_runtime::server::audit::AuditLog;
 use zoo_runtime::server::node::Server;
 use zoo_runtime::server::options::Options;
@@ -50,6 +50,9 @@ pub(super) fn run(args: &RunArgs) -> ExitCode {
 /// connections and never respond. Exiting loses no acknowledged writes, because they are already on disk.
 fn end_with_any_panic() {
     std::panic::set_hook(Box::new(move |panic| {
+        if executor::is_on_trial() {
+            return;
+        }
         let thread = thread::current();
         complain(format_args!(
             "\nthread '{}' {panic}\n{}\nzoo-server: internal error, please report this bug; acknowledged \

@@ -96,6 +96,7 @@ impl Config {
                 log: Some(self.cores.log),
                 spin: Duration::from_micros(u64::from(self.cores.spin_us)),
             },
+            io: self.io,
             connections_per_address_max: self.client.cnxns_per_address_max.unwrap_or(0),
             connections_max: self.client.cnxns_max.unwrap_or(0),
             shard: self.shard_options(start, hash_seed),

@@ -186,6 +186,7 @@ pub(super) const ACTS: &[&str] = &[
     "zoo.audit.maxFileSizeInKb",
     "zoo.audit.output",
     "zoo.audit.queueSizeInKb",
+    "zoo.io",
     "zoo.log.core",
     "zoo.quorum.acceptUnknown",
     "zoo.replica.core",

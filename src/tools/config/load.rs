@@ -5,6 +5,8 @@
 
 use std::path::{Path, PathBuf};
 
+use zoo_runtime::rt::backend::Choice;
+
 use super::access::AccessConfig;
 use super::audit::AuditConfig;
 use super::client::ClientConfig;
@@ -213,6 +215,7 @@ fn assemble(
     let audit = AuditConfig::read(&mut settings)?;
     let tree = TreeConfig::read(&mut settings)?;
     let cores = Cores::read(&mut settings, machine, &storage.data_log_dir)?;
+    let io = read_io(&mut settings)?;
     if tree.extended_types && my_id.is_some_and(|id| id > 254) {
         return Err(ConfigError::new(
             ErrorKind::Conflict,
@@ -224,7 +227,13 @@ fn assemble(
     #[cfg(test)]
     tests::READ.with(|read| read.borrow_mut().clone_from(settings.read()));
     let notices = Notices(settings.notices);
-    Ok(Config { client, session, access, security, http, audit, tree, storage, cores, my_id, quorum, notices })
+    Ok(Config { client, session, access, security, http, audit, tree, storage, cores, io, my_id, quorum, notices })
+}
+
+fn read_io(settings: &mut Settings) -> Result<Choice, ConfigError> {
+    let Some(setting) = settings.text("zoo.io") else { return Ok(Choice::Auto) };
+    Choice::parse(&setting.value)
+        .ok_or_else(|| setting.refuse(format!("\"{}\" is unknown", setting.value), "use auto, io_uring or epoll"))
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@
 //! | `zoo.replica.core` | core of the replica | the first core; on a 2-core machine, the second core |
 //! | `zoo.log.core` | core of the log | the first core on a machine with up to 4 cores, otherwise the second core |
 //! | `zoo.sessionPasswords` | `secret`: derived from a secret key that the servers share; `apache`: derived from the session's id, as by Apache's server | `secret` |
+//! | `zoo.io` | the I/O backend: `auto`, `io_uring` or `epoll` | `auto` |
 //! | `zoo.spin` | microseconds that the replica and log threads poll for work before they sleep | 0 with up to 4 cores, else 50 |
 //!
 //! There are three deliberate differences from Apache's server:
@@ -102,6 +103,8 @@ pub struct Config {
     pub storage: StorageConfig,
     /// The assignment of threads to CPU cores.
     pub cores: Cores,
+    /// The I/O backend (`zoo.io`).
+    pub io: zoo_runtime::rt::backend::Choice,
     /// `myid`, if there is such a file.
     pub my_id: Option<i64>,
     /// The ensemble this server is to be part of; `None` for a single server.

@@ -125,6 +125,9 @@ pub(super) fn families(status: &Status, facts: &Facts) -> Vec<Family> {
     families.extend(of_requests(&status.monitor));
     families.extend(of_counters(&status.monitor.figures));
     families.extend(of_resources(facts));
+    families.extend(status.io_backend.map(|backend| {
+        gauge("zoo_io_backend_info", "Always 1. The label names the I/O backend.").by("backend", [(backend, true)])
+    }));
     if let Some(progress) = &facts.progress {
         families.extend(of_progress(status, progress));
         families.extend(progress.voting.iter().flat_map(of_member));

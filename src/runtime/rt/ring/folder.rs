@@ -11,7 +11,7 @@ use thiserror::Error;
 use zoo_core::storage::disk::DiskError;
 
 use super::disk_error;
-use crate::rt::selftest::UringError;
+use crate::rt::backend::{BackendError, Choice};
 
 /// The folder's lock file. It contains the owner's process id.
 pub const LOCK_FILE: &str = ".zoo-server.lock";
@@ -19,6 +19,8 @@ pub const LOCK_FILE: &str = ".zoo-server.lock";
 /// Options of a [`Ring`](super::Ring).
 #[derive(Clone, Debug)]
 pub struct Options {
+    /// The backend.
+    pub io: Choice,
     /// Whether to try O_DIRECT before falling back to buffered I/O.
     pub direct: bool,
     /// How writes are made durable. With `None`, the method is chosen to suit the device.
@@ -32,7 +34,7 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        Self { direct: true, durability: None, spin: Duration::ZERO, snapshot_folder: None }
+        Self { io: Choice::Auto, direct: true, durability: None, spin: Duration::ZERO, snapshot_folder: None }
     }
 }
 
@@ -63,9 +65,9 @@ impl Durability {
 /// Why a data folder cannot be used.
 #[derive(Debug, Error)]
 pub enum OpenError {
-    /// io_uring is not available.
+    /// The I/O backend did not start.
     #[error(transparent)]
-    Uring(#[from] UringError),
+    Backend(#[from] BackendError),
     /// Another server has locked the folder.
     #[error("the data folder {folder} is in use by {owner}: two servers must not share one", folder = folder.display())]
     Locked {

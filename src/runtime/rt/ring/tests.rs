@@ -1,4 +1,4 @@
-//! Tests of the log thread's disk access through io_uring: file operations, durable writes, wake-ups and errors.
+//! Tests of the log thread's disk access: file operations, durable writes, wake-ups and errors.
 //!
 //! These tests use the file system of the build directory, because a tmpfs may refuse `O_DIRECT`.
 

@@ -67,7 +67,7 @@ impl ZookeeperServer {
     ///
     /// # Errors
     /// [`ErrorKind::Start`] if the data directory is unusable, in use or corrupted. The same error occurs if the server
-    /// cannot open its port, use io_uring or lock memory. A failed start leaves no thread, descriptor or lock behind.
+    /// cannot open its port or start its threads. A failed start leaves no thread, descriptor or lock behind.
     pub fn start(&self) -> Result<(), Error> {
         self.group.start(self.index)
     }

@@ -54,7 +54,7 @@ impl Storage {
     /// at most 9 MiB of disk space.
     ///
     /// # Errors
-    /// [`ErrorKind::Start`] if the directory is unusable or in use, or if io_uring is unavailable.
+    /// [`ErrorKind::Start`] if the directory is unusable or in use.
     /// [`ErrorKind::Storage`] if acknowledged data is missing or corrupted.
     pub fn open(directory: impl AsRef<Path>) -> Result<Self, Error> {
         let directory = directory.as_ref();

@@ -257,6 +257,7 @@ impl State {
                 ..ServerStatus::default()
             },
             about: told(about, shared),
+            io_backend: Some(shared.vitals.io_backend()),
             trace_mask: shared.trace_mask.load(Ordering::Relaxed),
             ..Status::default()
         };

@@ -182,7 +182,8 @@ impl<'a> Runner<'a> {
         let addresses = resolve(hosts)?;
         let names = || hosts.iter().map(|host| host.host.clone()).collect();
         let tls = tls.map(|connector| Arc::new(Tls { connector, names: names() }));
-        let limit = limits::raise_open_files().map_err(|error| format!("cannot raise the open file limit: {error}"))?;
+        let limit = limits::raise_open_files().or_else(|_| limits::open_files());
+        let limit = limit.map_err(|error| format!("cannot read the open file limit: {error}"))?;
         if limit.soft < u64::from(args.connections()) + FILES_SPARE {
             return Err(Failure::Run(format!(
                 "{} connections exceed the limit of open files ({}); raise the limit (ulimit -n)",

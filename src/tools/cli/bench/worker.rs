@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use zoo_runtime::client::frames::first_frame;
-use zoo_runtime::rt::poller::{Poller, Ready, connect, wake_sharply};
+use zoo_runtime::rt::poller::{Poller, Ready, connect};
 
 use super::connection::{Connection, Op, Slot, State};
 use super::record::Recorder;
@@ -232,7 +232,6 @@ impl Worker {
 
     /// Runs the workload until all requests are sent and answered. Returns an error if the run was aborted.
     pub(super) fn run<W: Work>(&mut self, work: &mut W, plan: &Plan<'_>, record: &mut Recorder) -> Result<(), String> {
-        wake_sharply();
         let mut now = self.clock();
         self.issuing = true;
         (self.open_at, self.heard_at) = (now, now);

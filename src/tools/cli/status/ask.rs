@@ -75,6 +75,9 @@ impl Server {
             return Ok((Port::Admin, self.ask_admin_port()?));
         }
         let mut health = parse_srvr(&response).ok_or_else(|| self.unexpected(&response))?;
+        if Srvr::parse(&response).and_then(|srvr| srvr.version).is_some_and(|version| version.contains("zoo-server")) {
+            health.io = field(&self.send("envi").unwrap_or_default(), "zoo.io=").map(str::to_owned);
+        }
         if health.role.is_some_and(|role| role != Role::Standalone) {
             // Ignore failures of `conf` and `mntr`: the server's whitelist may not allow these commands.
             add_conf(&mut health, &self.send("conf").unwrap_or_default());

@@ -6,7 +6,7 @@ use zoo_runtime::admin::health::{Health, Role, State};
 use super::ask::Answer;
 use super::verdict::Verdict;
 
-const HEADINGS: [&str; 7] = ["SERVER", "ID", "ROLE", "STATE", "ZXID", "CLIENTS", "NOTE"];
+const HEADINGS: [&str; 8] = ["SERVER", "ID", "ROLE", "STATE", "ZXID", "CLIENTS", "IO", "NOTE"];
 
 /// The state that is printed for a server from which no health report was received.
 const UNREACHABLE: &str = "unreachable";
@@ -25,7 +25,7 @@ pub(super) fn table(answers: &[Answer], verdict: &Verdict) -> String {
     lines.iter().map(|line| line.replace(char::is_control, "?") + "\n").collect()
 }
 
-fn row(answer: &Answer) -> [String; 7] {
+fn row(answer: &Answer) -> [String; 8] {
     fn cell(value: Option<impl ToString>) -> String {
         value.map_or_else(|| "-".to_owned(), |value| value.to_string())
     }
@@ -44,6 +44,7 @@ fn row(answer: &Answer) -> [String; 7] {
         health.map_or(UNREACHABLE, |health| health.state.name()).to_owned(),
         cell(health.and_then(|health| health.zxid)),
         cell(health.and_then(|health| health.connections)),
+        cell(health.and_then(|health| health.io.as_ref())),
         note,
     ]
 }

@@ -145,6 +145,7 @@ fn own_report(context: &Context, sample: &Sample) -> Result<Report, Failure> {
         epoch: ensemble.map(|report| u64::from(report.epoch.0)),
         elections: ensemble.map(|report| report.elections),
         uptime_ms: Some(clock::now().since(reading.about.started).as_millis() as u64),
+        io: health.io.clone(),
         disk: sample.disk,
         is_disk_slow: slow_sync_at.is_some_and(|at| sample.at.since(at) < SLOW_DISK_PERIOD),
         warnings: warnings(health),

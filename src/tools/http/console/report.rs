@@ -108,6 +108,8 @@ pub(super) struct Report {
     pub(super) epoch: Option<u64>,
     pub(super) elections: Option<u64>,
     pub(super) uptime_ms: Option<u64>,
+    /// The name of the I/O backend.
+    pub(super) io: Option<String>,
     pub(super) disk: Option<Space>,
     /// Whether a log sync was slow recently.
     pub(super) is_disk_slow: bool,
@@ -131,6 +133,7 @@ impl Report {
             "znodes": self.znodes,
             "elections": self.elections,
             "uptimeMs": self.uptime_ms,
+            "io": self.io,
             "disk": self.disk.map(|disk| json!({ "free": disk.free, "total": disk.total })),
             "isDiskLow": self.disk.is_some_and(Space::is_low),
             "isDiskSlow": self.is_disk_slow,
@@ -156,6 +159,7 @@ impl Report {
             epoch: value["epoch"].as_u64(),
             elections: value["elections"].as_u64(),
             uptime_ms: value["uptimeMs"].as_u64(),
+            io: value["io"].as_str().map(short),
             disk: disk.map(|(free, total)| Space { free, total }),
             is_disk_slow: value["isDiskSlow"] == true,
             warnings: warnings.filter_map(Value::as_str).map(short).take(WARNINGS_MAX).collect(),

@@ -35,6 +35,7 @@ function memberCard(member) {
     ["Elections", count(report.elections)],
     ["Connections", count(report.connections)],
     ["Uptime", duration(report.uptimeMs)],
+    ["I/O backend", report.io],
   ];
   return h("li.member", { class: `${level} ${report.role}`, "data-member": member.id },
     h("header", null,
