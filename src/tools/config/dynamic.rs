@@ -199,6 +199,10 @@ impl DynamicFiles {
     fn forget_last_seen(&self) {
         for static_file in self.static_file.iter().chain([&self.in_data_dir]) {
             let file = next_file(static_file);
+            // On a read-only file system, removing a missing file fails with EROFS.
+            if !file.exists() {
+                continue;
+            }
             match remove(&file) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     tracing::warn!(
