@@ -1,0 +1,1 @@
+../../../../runtime/admin/dashboard/alerts.yml

@@ -1,0 +1,76 @@
+# Prepares a pod before its server starts. The operating guide explains why these steps never create two leaders.
+#
+# The voters are stored on the volumes, in zoo.cfg.dynamic.VERSION. Only the first such file is written here.
+id=$((${POD_NAME##*-} + 1))
+# A pod accepts connections on this port while it has no membership and runs no server.
+BOOTSTRAP_PORT=2889
+
+# Prints the ids of the other pods. The file changes while a pod waits, if an upgrade corrects replicaCount.
+peers() { seq "$(</chart/replicaCount)" | sed "/^$id\$/d"; }
+# send ID PORT [TEXT]: succeeds if that pod accepts a connection.
+send() { timeout 2 bash -c 'printf %s "$2" >"/dev/tcp/$0/$1"' "$(host "$1")" "$2" "${3:-}" 2>/dev/null; }
+
+write_config() {
+    local peers peer digest
+    peers=$(peers)
+    digest=$(printf 'super:%s' "$SUPER_PASSWORD" | sha1sum | cut -c 1-40 | tr a-f A-F | basenc -d --base16 | base64)
+    { cat /chart/zoo.cfg; echo "DigestAuthenticationProvider.superDigest=super:$digest"; } >/conf/zoo.cfg
+    # This list only says whom to ask for the membership. It omits this server, so it cannot make this server a voter.
+    for peer in ${peers:-2}; do member "$peer"; done >/conf/seeds
+    echo "# not a member: $(member "$id")" >>/conf/seeds
+}
+
+create_ensemble() {
+    local peer
+    echo "no pod has a membership, creating the ensemble"
+    for peer in $id "$@"; do member "$peer"; done >/data/first-membership
+    sync /data/first-membership
+    mv /data/first-membership /data/zoo.cfg.dynamic.1
+    sync /data
+    for peer in "$@"; do send "$peer" $BOOTSTRAP_PORT created || true; done
+}
+
+# A leader that is still being established may count an answer that this member gave before it lost its volume.
+outlast_old_answers() {
+    local config
+    if config=$(as_super config "$1") && ! grep -q "^server\.$id=" <<<"$config"; then return; fi
+    echo "this member may have lost its volume, waiting $LOST_VOLUME_SECONDS s before it rejoins"
+    sleep "$LOST_VOLUME_SECONDS"
+}
+
+find_ensemble() {
+    local peers peer missing reported=none
+    : >/conf/bootstrap
+    nc -dlk "$POD_IP" $BOOTSTRAP_PORT >>/conf/bootstrap &
+    until [ -s /conf/bootstrap ]; do
+        peers=$(peers)
+        missing=
+        for peer in $peers; do
+            if send "$peer" 2181; then
+                kill $!
+                [ -s /conf/bootstrap ] || outlast_old_answers "$peer"
+                return
+            fi
+            send "$peer" $BOOTSTRAP_PORT || missing+=" $(host "$peer")"
+        done
+        if [ "$id" = 1 ] && [ -z "$missing" ]; then
+            create_ensemble $peers
+            return
+        fi
+        [ "$missing" = "$reported" ] || echo "no server runs, waiting for${missing:- $(host 1)}"
+        reported=$missing
+        sleep 1
+    done
+}
+
+if [ -s /data/myid ] && [ "$(</data/myid)" != "$id" ]; then
+    echo "this volume belongs to member $(</data/myid), not to member $id; bind it to the claim of its own pod" >&2
+    exit 1
+fi
+[ -s /data/myid ] || echo "$id" >/data/myid
+if ! grep -qsF "=$(host "$id"):" /data/zoo.cfg.dynamic.*[0-9a-f]; then
+    # A volume that was copied from another release must not contact the members of that release.
+    rm -fv /data/zoo.cfg.dynamic.*
+    find_ensemble
+fi
+write_config

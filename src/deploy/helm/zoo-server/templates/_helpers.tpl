@@ -1,0 +1,94 @@
+{{/* At most 48 characters, which leaves room for the longest suffix and for the StatefulSet's revision label. */}}
+{{- define "zoo-server.fullname" -}}
+{{- $name := contains .Chart.Name .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name .Chart.Name) -}}
+{{- .Values.fullnameOverride | default $name | trunc 48 | trimSuffix "-" -}}
+{{- end }}
+
+{{- define "zoo-server.peerDomain" -}}
+{{ include "zoo-server.fullname" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{- define "zoo-server.secretName" -}}
+{{ .Values.superUser.existingSecret | default (printf "%s-super" (include "zoo-server.fullname" .)) }}
+{{- end }}
+
+{{/* Selects the servers and the hooks. */}}
+{{- define "zoo-server.releaseSelector" -}}
+app.kubernetes.io/name: {{ .Chart.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "zoo-server.serverSelector" -}}
+{{ include "zoo-server.releaseSelector" . }}
+app.kubernetes.io/component: server
+{{- end }}
+
+{{- define "zoo-server.labels" -}}
+{{ include "zoo-server.releaseSelector" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
+{{- end }}
+
+{{- define "zoo-server.clientPorts" -}}
+- {name: client, port: 2181}
+{{- with .Values.config.secureClientPort }}
+- {name: client-tls, port: {{ . }}}
+{{- end }}
+{{- end }}
+
+{{/* The part of a pod's spec that the servers and the hooks share. */}}
+{{- define "zoo-server.pod" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
+{{- with get $.Values $key }}
+{{ $key }}: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "zoo-server.container" -}}
+image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext: {{- toYaml .Values.securityContext | nindent 2 }}
+terminationMessagePolicy: FallbackToLogsOnError
+{{- end }}
+
+{{/* The variables of files/common.sh. The Secret is optional because Argo CD runs the first hook before it creates one. */}}
+{{- define "zoo-server.scriptEnv" -}}
+- {name: STATEFUL_SET, value: {{ include "zoo-server.fullname" . | quote }}}
+- {name: PEER_DOMAIN, value: {{ include "zoo-server.peerDomain" . | quote }}}
+- name: SUPER_PASSWORD
+  valueFrom:
+    secretKeyRef: {name: {{ include "zoo-server.secretName" . }}, key: password, optional: true}
+{{- end }}
+
+{{/* The files whose change restarts the pods. They must not depend on replicaCount. */}}
+{{- define "zoo-server.files" -}}
+{{- $fixed := dict
+  "dataDir" "/data"
+  "dynamicConfigFile" "/conf/seeds"
+  "reconfigEnabled" true
+  "standaloneEnabled" false
+  "quorumListenOnAllIPs" true
+  "zoo.quorum.acceptUnknown" true
+  "admin.enableServer" true
+  "admin.serverPort" 8080
+  "metricsProvider.className" "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider"
+  "metricsProvider.httpPort" 7000
+-}}
+{{- range $key, $_ := .Values.config }}
+{{- $plain := trimPrefix "zookeeper." $key }}
+{{- if or (hasKey $fixed $plain) (regexMatch `^((server|group|weight)\.\d+|version|peerType|clientPort|dataLogDir|.*\.superDigest)$` $plain) }}
+{{- fail (printf "config.%s: the chart controls this key; remove it from the values" $key) }}
+{{- end }}
+{{- end -}}
+zoo.cfg: |
+  {{- range $key, $value := mergeOverwrite $fixed .Values.config }}
+  {{ $key }}={{ kindIs "string" $value | ternary $value (toJson $value) }}
+  {{- end }}
+init.sh: |
+  {{- print (.Files.Get "files/common.sh") "\n" (.Files.Get "files/init.sh") | trim | nindent 2 }}
+{{- end }}

@@ -1,0 +1,106 @@
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ include "zoo-server.fullname" . }}
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "zoo-server.labels" . | nindent 4 }}
+spec:
+  replicas: {{ .Values.replicaCount }}
+  serviceName: {{ include "zoo-server.fullname" . }}-headless
+  # The first pod cannot become ready without the others.
+  podManagementPolicy: Parallel
+  minReadySeconds: {{ .Values.minReadySeconds }}
+  selector:
+    matchLabels: {{- include "zoo-server.serverSelector" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- include "zoo-server.serverSelector" . | nindent 8 }}
+        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
+      annotations:
+        checksum/config: {{ include "zoo-server.files" . | sha256sum }}
+        kubectl.kubernetes.io/default-container: server
+        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+    spec:
+      {{- include "zoo-server.pod" . | nindent 6 }}
+      affinity:
+        {{- if .Values.affinity }}
+        {{- toYaml .Values.affinity | nindent 8 }}
+        {{- else if eq .Values.podAntiAffinity "required" }}
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {{- include "zoo-server.serverSelector" . | nindent 18 }}
+        {{- else }}
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {{- include "zoo-server.serverSelector" . | nindent 20 }}
+        {{- end }}
+      {{- with .Values.topologySpreadConstraints }}
+      topologySpreadConstraints: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      initContainers:
+        - name: init
+          {{- include "zoo-server.container" . | nindent 10 }}
+          command: [bash, /chart/init.sh]
+          env:
+            {{- include "zoo-server.scriptEnv" . | nindent 12 }}
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            - name: LOST_VOLUME_SECONDS
+              value: {{ div (mul 3 .Values.config.initLimit .Values.config.tickTime | add 999) 1000 | quote }}
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            - {name: chart, mountPath: /chart}
+            - {name: conf, mountPath: /conf}
+            - {name: data, mountPath: /data}
+      containers:
+        - name: server
+          {{- include "zoo-server.container" . | nindent 10 }}
+          command: [zoo-server, run, /conf/zoo.cfg]
+          {{- with .Values.extraArgs }}
+          args: {{- toYaml . | nindent 12 }}
+          {{- end }}
+          ports:
+            {{- range include "zoo-server.clientPorts" . | fromYamlArray }}
+            - {name: {{ .name }}, containerPort: {{ .port }}}
+            {{- end }}
+            - {name: quorum, containerPort: 2888}
+            - {name: election, containerPort: 3888}
+            - {name: metrics, containerPort: 7000}
+            - {name: admin, containerPort: 8080}
+          {{- $scheme := get .Values.config "admin.forceHttps" | toString | eq "true" | ternary "HTTPS" "HTTP" }}
+          livenessProbe:
+            httpGet: {path: /health/live, port: admin, scheme: {{ $scheme }}}
+            periodSeconds: 10
+            timeoutSeconds: 5
+          readinessProbe:
+            httpGet: {path: "/health/ready?allow=leader_only", port: admin, scheme: {{ $scheme }}}
+            periodSeconds: 2
+            timeoutSeconds: 2
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            # Because /conf is read-only, the server saves the membership in /data, where it outlives the pod.
+            - {name: conf, mountPath: /conf, readOnly: true}
+            - {name: data, mountPath: /data}
+            {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+      volumes:
+        - {name: chart, configMap: {name: {{ include "zoo-server.fullname" . }}}}
+        - {name: conf, emptyDir: {}}
+        {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ . | quote }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ .Values.persistence.size | quote }}}

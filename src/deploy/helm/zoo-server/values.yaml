@@ -1,0 +1,106 @@
+# The operating guide explains the chart, in the section "Kubernetes".
+
+# The number of voters. Change it with `helm upgrade`: `kubectl scale` changes the pods, but not the voters.
+replicaCount: 3
+
+image:
+  repository: zoo-server
+  # The default is the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Replaces RELEASE-zoo-server in all names. The members' host names contain this name and the cluster's domain, so
+# neither can change later.
+fullnameOverride: ""
+clusterDomain: cluster.local
+
+# Keys of zoo.cfg. The chart sets the members, dataDir and the ports itself. secureClientPort is added to the Services.
+config:
+  tickTime: 2000
+  initLimit: 10
+  syncLimit: 5
+  maxClientCnxns: 60
+  4lw.commands.whitelist: srvr,mntr,ruok
+# Further arguments of `zoo-server run`, as in [--log-format, json].
+extraArgs: []
+
+# The user `super` changes the voters. By default the chart generates its password, and reads it back at each upgrade.
+# Tools that use `helm template`, such as Argo CD, cannot read it back. Give them a Secret with the key `password`.
+superUser:
+  existingSecret: ""
+
+persistence:
+  size: 8Gi
+  # Empty selects the cluster's default class.
+  storageClass: ""
+
+# The server takes its number of threads from a CPU limit, and rejects new data before it reaches the memory limit.
+resources:
+  requests: {cpu: 250m, memory: 512Mi}
+  limits: {memory: 512Mi}
+
+# A rolling update waits this long after each pod. It must exceed the time for which the cluster caches DNS records.
+# Otherwise the next member stops while the others still dial the old address of the previous one.
+minReadySeconds: 35
+
+# How long a hook may take to change the voters. Keep it below Helm's --timeout, which is 300 s by default.
+reconfigTimeoutSeconds: 280
+
+# The Service for clients.
+service:
+  type: ClusterIP
+  # "None" makes the Service headless.
+  clusterIP: ""
+  annotations: {}
+
+podDisruptionBudget:
+  enabled: true
+
+# Only members reach the ports between servers. The lists below hold NetworkPolicy peers.
+networkPolicy:
+  enabled: true
+  # Who may use the client ports. Empty means everybody.
+  clientsFrom: []
+  # Who may read the metrics port. Empty means everybody.
+  metricsFrom: []
+  # Who may use the admin port, which needs no login. Empty means nobody, but `kubectl port-forward` still works.
+  adminFrom: []
+
+# Both need the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  interval: 30s
+  labels: {}
+# The rules of `zoo-server dashboard alerts`. They cover all ensembles, so enable them in one release per Prometheus.
+prometheusRule:
+  enabled: false
+  labels: {}
+
+# "required" never puts two members on one node, and suits production. "preferred" also fits a smaller cluster.
+podAntiAffinity: preferred
+# Replaces podAntiAffinity.
+affinity: {}
+topologySpreadConstraints: []
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+podLabels: {}
+
+# For key stores and JAAS files.
+extraVolumes: []
+extraVolumeMounts: []
+
+# These settings meet the "restricted" pod security standard. On OpenShift, set the three ids to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 1000
+  runAsGroup: 1000
+  fsGroup: 1000
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
