@@ -12,7 +12,6 @@ import json
 import logging
 import os
 import re
-import shutil
 import sys
 import time
 import traceback
@@ -224,8 +223,11 @@ CASES = [podman_with_its_defaults, docker_without_options, read_only_root_with_a
 
 def start_docker(box, archive):
     profile = box.write("seccomp.json", json.dumps(NO_IO_URING))
+    # On new kernels, Debian 12's runsc mistakes the container's network for the machine's, and refuses its own stack there.
+    runsc = box.write("runsc", '#!/bin/sh\nexec runsc --network=host "$@"\n')
+    os.chmod(runsc, 0o755)
     box.spawn("dockerd", "--data-root", box.path("docker"), "--oom-score-adjust", "0", "--seccomp-profile", profile,
-              "--add-runtime", f"runsc={shutil.which('runsc')}", log="dockerd.log")
+              "--add-runtime", f"runsc={runsc}", log="dockerd.log")
     box.wait_for("dockerd", lambda: box.succeeds("docker", "info"))
     os.symlink(archive, box.path("image.tar"))
     box.run("docker", "load", "-i", archive)
