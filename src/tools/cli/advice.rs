@@ -12,7 +12,7 @@ use zoo_runtime::server::node::StartError;
 use super::failure::Failure;
 use super::summary::folders;
 use super::{EXIT_ADMIN_PORT, EXIT_DATA, EXIT_FAILED};
-use crate::config::Config;
+use crate::config::{Config, READ_ONLY_ADVICE};
 use crate::http::{self, Interface};
 
 /// Returns the message and exit code for a failed start.
@@ -66,7 +66,7 @@ fn folder(error: &OpenError) -> Option<&'static str> {
             io::ErrorKind::PermissionDenied => {
                 "let the server's user read and write the folder and every file in it (chown -R)"
             }
-            io::ErrorKind::ReadOnlyFilesystem => "remount the file system read-write",
+            io::ErrorKind::ReadOnlyFilesystem => READ_ONLY_ADVICE,
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free up disk space",
             _ => "check that the server's user can read and write the folder, and check the kernel log (dmesg)",
         }),

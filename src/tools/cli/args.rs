@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, Parser, Subcommand, ValueEnum, ValueHint};
 use zoo_core::ids::Zxid;
 
 use super::bench::BenchArgs;
@@ -107,6 +107,9 @@ pub(super) enum Command {
     /// Print a Grafana dashboard or Prometheus alert rules.
     #[command(subcommand)]
     Dashboard(DashboardCommand),
+    /// Generate shell completions or man pages.
+    #[command(subcommand)]
+    Generate(GenerateCommand),
 }
 
 const STATUS_AFTER_HELP: &str = "\
@@ -154,6 +157,23 @@ pub(super) enum DashboardCommand {
     Grafana,
     /// Print Prometheus alert rules as YAML. Save them, and list the file under `rule_files` in prometheus.yml.
     Alerts,
+}
+
+/// Subcommands of `generate`.
+#[derive(Clone, Debug, Subcommand)]
+pub(super) enum GenerateCommand {
+    /// Print the completion script for a shell.
+    #[command(after_help = "Example:\n  source <(zoo-server generate completions bash)")]
+    Completions {
+        /// The shell that will load the script.
+        shell: clap_complete::Shell,
+    },
+    /// Write a man page for each command.
+    Man {
+        /// The folder for the pages. It is created if it is missing.
+        #[arg(value_hint = ValueHint::DirPath)]
+        folder: PathBuf,
+    },
 }
 
 /// Subcommands of `log`.
@@ -243,7 +263,7 @@ fn parse_zxid(text: &str) -> Result<Zxid, String> {
 pub(super) struct RunArgs {
     /// Either the path of a zoo.cfg, or a client port and a data folder. The folder may be followed by tickTime
     /// (milliseconds) and maxClientCnxns. Default: port 2181 on 127.0.0.1, data in ./data.
-    #[arg(value_name = "ZOO_CFG | PORT DATA_DIR ...", num_args = 0..=4)]
+    #[arg(value_name = "ZOO_CFG | PORT DATA_DIR ...", num_args = 0..=4, value_hint = ValueHint::FilePath)]
     pub(super) words: Vec<String>,
 
     /// Set a key of zoo.cfg, or a property that Apache's server takes as -Dkey=value. Overrides the file.

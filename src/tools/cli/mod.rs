@@ -9,10 +9,12 @@ mod dashboard;
 mod describe;
 mod failure;
 mod folder;
+mod generate;
 mod log;
 mod log_limit;
 mod logging;
 mod machine;
+mod notify;
 mod purge;
 mod run;
 mod setting;
@@ -56,6 +58,7 @@ pub fn main() -> ExitCode {
         Command::Export(args) => takeover::export(&args),
         Command::Purge(args) => purge::run(&args),
         Command::Dashboard(command) => dashboard::run(command),
+        Command::Generate(command) => generate::run(&command),
         Command::Log(command) => log::run(&command),
         Command::Snapshot(command) => snapshot::run(&command),
     };

@@ -18,6 +18,7 @@ use super::args::RunArgs;
 use super::configure::{has_ipv6, load, log_notices, server_options};
 use super::failure::Failure;
 use super::logging::{self, complain, say};
+use super::notify::Notifier;
 use super::summary::{banner, check_text, folders, http_urls, json_banner};
 use super::supervisor::{RestoreResult, Supervisor};
 use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED, advice, takeover};
@@ -28,7 +29,8 @@ use crate::http::HttpServer;
 pub(super) fn run(args: &RunArgs) -> ExitCode {
     end_with_any_panic();
     let signaled = Arc::new(OnceLock::new());
-    let _watch = match watch_signals(signaled.clone()) {
+    let notifier = if args.check { Notifier::default() } else { Notifier::start() };
+    let _watch = match watch_signals(signaled.clone(), notifier.clone()) {
         Ok(watch) => watch,
         Err(error) => {
             complain(format_args!("zoo-server: cannot install signal handlers: {error}"));
@@ -36,7 +38,7 @@ pub(super) fn run(args: &RunArgs) -> ExitCode {
         }
     };
     match start(args)
-        .and_then(|started| started.map_or(Ok(ExitCode::SUCCESS), |started| serve(started, args, &signaled)))
+        .and_then(|started| started.map_or(Ok(ExitCode::SUCCESS), |started| serve(started, args, &signaled, &notifier)))
     {
         Ok(code) => code,
         Err(failure) => {
@@ -233,7 +235,7 @@ fn check_keys(config: &Config, are_unknown_allowed: bool) -> Result<(), Failure>
 /// During an import or recovery, the first signal ends the process at once. Both operations are crash-safe. The
 /// signal's default action would not be enough: in a container the server may be PID 1, which ignores signals that have
 /// no handler.
-fn watch_signals(supervisor: Arc<OnceLock<Arc<Supervisor>>>) -> std::io::Result<signal::Watch> {
+fn watch_signals(supervisor: Arc<OnceLock<Arc<Supervisor>>>, notifier: Notifier) -> std::io::Result<signal::Watch> {
     let exit = |code: u8| {
         // Only the log lines need flushing: acknowledged writes are already on disk.
         logging::flush();
@@ -243,6 +245,7 @@ fn watch_signals(supervisor: Arc<OnceLock<Arc<Supervisor>>>) -> std::io::Result<
     signal::watch(move |signal| {
         if !std::mem::replace(&mut is_stopping, true) {
             tracing::info!(target: "server", ?signal, "shutting down");
+            notifier.stopping();
             supervisor.get().map_or_else(|| exit(0), |supervisor| supervisor.shut_down());
         } else if signal != Signal::HangUp {
             exit(EXIT_FAILED);
@@ -266,7 +269,12 @@ fn log_client_ports(server: &Server) {
 
 /// Prints the banner and waits until the server stops. Also creates the supervisor and stores it in `signaled`, so that
 /// the signal thread can use it to shut the server down.
-fn serve(started: Started, args: &RunArgs, signaled: &OnceLock<Arc<Supervisor>>) -> Result<ExitCode, Failure> {
+fn serve(
+    started: Started,
+    args: &RunArgs,
+    signaled: &OnceLock<Arc<Supervisor>>,
+    notifier: &Notifier,
+) -> Result<ExitCode, Failure> {
     let Started { mut server, audit, http, banner, mut config, staging } = started;
     let supervisor = Arc::new(Supervisor::new(staging));
     supervisor.supervise(&server);
@@ -279,15 +287,18 @@ fn serve(started: Started, args: &RunArgs, signaled: &OnceLock<Arc<Supervisor>>)
     }
     log_client_ports(&server);
     say(&banner);
+    notifier.attach(server.inspector());
     loop {
         if let Err(error) = server.wait() {
             complain(format_args!("zoo-server: {error}"));
             return Ok(ExitCode::from(EXIT_FAILED));
         }
         let Some((reply, http)) = supervisor.take_restore().zip(http.as_ref()) else { return Ok(ExitCode::SUCCESS) };
+        notifier.detach();
         let result;
         (server, result) = restart(&mut config, args, http, audit.as_ref())?;
         supervisor.supervise(&server);
+        notifier.attach(server.inspector());
         // The send fails only if the HTTP thread has stopped.
         let _ = reply.send(result);
     }

@@ -20,6 +20,7 @@ use zoo_core::storage::apache::origin::{Decision, Standing};
 use zoo_core::storage::epochs::Epochs;
 use zoo_core::time::WallTime;
 use zoo_runtime::admin::iso_time;
+use zoo_runtime::rt::listener::Listener;
 use zoo_runtime::server::node::StartError;
 use zoo_runtime::server::options::Options;
 use zoo_runtime::server::restore;
@@ -71,9 +72,21 @@ pub(super) fn before_start(config: &Config, options: &Options) -> Result<(), Fai
             Ok(())
         }
         Decision::Apache if options.ensemble.is_none() && has_lost_own(config, &judged) => Err(own_is_lost(config)),
-        Decision::Apache => take_over(config, options, &judged, None),
+        Decision::Apache => {
+            check_client_ports(config, options)?;
+            take_over(config, options, &judged, None)
+        }
         Decision::Unknown => Err(both_have_changed(config, &judged)),
     }
+}
+
+/// Fails if a client port is in use, which usually means that Apache's server still runs. Its files then keep changing.
+/// A service manager would repeat the failing start, and each start would leave another copy of the data.
+fn check_client_ports(config: &Config, options: &Options) -> Result<(), Failure> {
+    for address in [options.listen, options.secure_listen].into_iter().flatten() {
+        Listener::bind(address, 1).map_err(|error| advice::start_failed(&error.into(), config))?;
+    }
+    Ok(())
 }
 
 /// Writes a marker file to show that this server's folder `zoo-1` is complete and in use. From then on, Apache's folder

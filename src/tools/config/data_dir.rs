@@ -24,6 +24,15 @@ const INITIALIZE: &str = "initialize";
 /// Marker file next to the snapshots. It records that a log exists, possibly in another folder.
 const LOG_EXPECTED: &str = "has-log";
 
+/// What to do if the server must write to a folder that is read-only. systemd's sandbox has that effect on some folders.
+pub const READ_ONLY_ADVICE: &str =
+    "remount the file system read-write; under systemd, add the folder to ReadWritePaths (`systemctl edit zoo-server`)";
+
+/// The advice for a failed write. `usual` applies unless the file system is read-only.
+fn write_advice(error: &io::Error, usual: &'static str) -> &'static str {
+    if error.kind() == io::ErrorKind::ReadOnlyFilesystem { READ_ONLY_ADVICE } else { usual }
+}
+
 /// The subfolder of `dir` that holds this server's files.
 pub fn folder(dir: &Path) -> PathBuf {
     dir.join(FOLDER)
@@ -84,7 +93,7 @@ pub fn prepare(data_dir: &Path, data_log_dir: &Path, autocreate: bool) -> Result
             ConfigError::new(
                 ErrorKind::DataFolder,
                 format!("cannot be created: {error}"),
-                "let the server's user write there, or set another dataDir",
+                write_advice(&error, "let the server's user write there, or set another dataDir"),
             )
             .at(Some(Location::File(dir.clone())))
         })?;
@@ -102,8 +111,12 @@ pub fn take_initialize(data_dir: &Path) -> Result<bool, ConfigError> {
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(false),
         Err(error) => {
             let problem = format!("cannot be removed: {error}");
-            Err(ConfigError::new(ErrorKind::DataFolder, problem, "let the server's user remove it")
-                .at(Some(Location::File(marker))))
+            Err(ConfigError::new(
+                ErrorKind::DataFolder,
+                problem,
+                write_advice(&error, "let the server's user remove it"),
+            )
+            .at(Some(Location::File(marker))))
         }
     }
 }

@@ -65,7 +65,9 @@ pub use audit::AuditConfig;
 pub use client::ClientConfig;
 pub use client_tls::{ClientSource, PRIVATE_KEY, client_tls};
 pub use cores::{Cores, Machine, SHARDS_MAX, SPIN_US_DEFAULT, SPIN_US_MAX, parse_list as parse_core_list};
-pub use data_dir::{APACHE_FOLDER, FOLDER, check_log, check_voter, expect_log, folder, prepare, take_initialize};
+pub use data_dir::{
+    APACHE_FOLDER, FOLDER, READ_ONLY_ADVICE, check_log, check_voter, expect_log, folder, prepare, take_initialize,
+};
 pub use disclosure::Disclosure;
 pub use dynamic::ConfigFiles;
 pub use env_file::Variables;

@@ -1,0 +1,34 @@
+//! `zoo-server generate`: man pages and shell completions. Both come from the definitions of the command line, so they
+//! always match the binary.
+
+use std::io::{self, Write};
+use std::process::ExitCode;
+
+use clap::CommandFactory;
+
+use super::EXIT_FAILED;
+use super::args::{Cli, GenerateCommand};
+use super::logging::complain;
+
+pub(super) fn run(command: &GenerateCommand) -> ExitCode {
+    let (result, place) = match command {
+        GenerateCommand::Completions { shell } => {
+            // clap_complete panics if a write fails, so it writes to memory.
+            let mut script = Vec::new();
+            clap_complete::generate(*shell, &mut Cli::command(), "zoo-server", &mut script);
+            (io::stdout().write_all(&script), "standard output".to_owned())
+        }
+        GenerateCommand::Man { folder } => {
+            let result =
+                std::fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(Cli::command(), folder));
+            (result, folder.display().to_string())
+        }
+    };
+    match result {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            complain(format_args!("zoo-server: cannot write to {place}: {error}"));
+            ExitCode::from(EXIT_FAILED)
+        }
+        _ => ExitCode::SUCCESS,
+    }
+}
