@@ -14,7 +14,7 @@ import tempfile
 from pathlib import Path
 
 from tests import ROOT
-from tests.deploy.sandbox import Failed, install_debian
+from tests.deploy.sandbox import Failed, bootstrap_debian, install_debian
 from tests.lib.servers import zoo_binary
 
 NAME = "localhost/zoo-server:test"
@@ -45,11 +45,10 @@ def debian_image(name, *packages):
     """An image with the packages of debian:bookworm-slim, and `packages`."""
     if name in buildah("images", "--format", "{{.Name}}:{{.Tag}}").split():
         return name
-    mirror = run("apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian").split()[0]
     with tempfile.TemporaryDirectory(dir=STORE) as folder:
         slim = [f"--dpkgopt=path-exclude=/usr/share/{each}/*" for each in ("doc", "info", "locale", "man")]
         include = [f"--include={package}" for package in packages]
-        run("mmdebstrap", "--variant=minbase", *slim, *include, "bookworm", f"{folder}/root.tar", mirror)
+        bootstrap_debian(f"{folder}/root.tar", *slim, *include)
         return import_image(name, f"{folder}/root.tar")
 
 
@@ -81,7 +80,7 @@ def remove_old_images():
 
 def build(compiles=False):
     """Returns the path of an archive with the image NAME. Needs root."""
-    install_debian("buildah", "mmdebstrap", "binutils")
+    install_debian("buildah", "binutils")
     archive = Path(ROOT, "target", "test-images", "compiled.tar" if compiles else "zoo-server.tar")
     archive.parent.mkdir(parents=True, exist_ok=True)
     STORE.mkdir(parents=True, exist_ok=True)

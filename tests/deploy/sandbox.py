@@ -58,6 +58,16 @@ def install_debian(*packages):
         subprocess.run(install, check=True)
 
 
+def bootstrap_debian(target, *options):
+    """Makes a minimal Debian system from this machine's mirror, in a folder or a tar file. `options` go to mmdebstrap."""
+    install_debian("mmdebstrap")
+    mirrors = subprocess.check_output(["apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian"], text=True)
+    command = ["mmdebstrap", "--variant=minbase", *options, "bookworm", target, mirrors.split()[0]]
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace")
+    if done.returncode != 0:
+        raise Failed(f"mmdebstrap: exit code {done.returncode}\n{done.stdout}{done.stderr}")
+
+
 def install_conda(name, *packages):
     """Installs conda-forge packages into target/test-tools/NAME, unless they are there. Returns the `bin` folder."""
     prefix = os.path.join(ROOT, "target", "test-tools", name)

@@ -24,6 +24,9 @@ if [[ $1 == --config ]]; then
     shift 2
 elif [[ -z $ZOOCFGDIR && -d $ZOOBINDIR/../conf ]]; then
     ZOOCFGDIR=${ZOOBINDIR%/*}/conf
+elif [[ -z $ZOOCFGDIR && -r /etc/default/zoo-server ]]; then
+    # Use the same configuration as the Debian package's service.
+    ZOOCFGDIR=$(sed -n -E "s/^ZOOCFGDIR=[\"']?([^\"']*).*/\1/p" /etc/default/zoo-server | tail -n 1)
 fi
 ZOOCFGDIR=${ZOOCFGDIR:-/etc/zoo-server}
 

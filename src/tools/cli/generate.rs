@@ -16,7 +16,9 @@ pub(super) fn run(command: &GenerateCommand) -> ExitCode {
             // clap_complete panics if a write fails, so it writes to memory.
             let mut script = Vec::new();
             clap_complete::generate(*shell, &mut Cli::command(), "zoo-server", &mut script);
-            (io::stdout().write_all(&script), "standard output".to_owned())
+            // clap_complete 4.6 spells the hyphen of our name in two ways, so bash would complete nothing after a subcommand.
+            let script = String::from_utf8_lossy(&script).replace("zoo__subcmd__server", "zoo__server");
+            (io::stdout().write_all(script.as_bytes()), "standard output".to_owned())
         }
         GenerateCommand::Man { folder } => {
             let result =

@@ -1,0 +1,98 @@
+"""Builds the Debian package from the binary in ZOO_SERVER, and checks its contents without installing it.
+
+    tests/py deploy.package
+"""
+
+import gzip
+import os
+import re
+import shlex
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from tests import ROOT
+from tests.lib.servers import zoo_binary
+
+BUILD = os.path.join(ROOT, "src", "deploy", "debian", "build")
+
+
+def run(*command, **options):
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, **options)
+    assert done.returncode == 0, f"{shlex.join(map(str, command))}: exit code {done.returncode}\n{done.stdout}{done.stderr}"
+    return done.stdout
+
+
+def build(folder, *options):
+    """Returns the path of a new package in `folder`. It is not compressed, to save time."""
+    environment = os.environ | {"DPKG_DEB_COMPRESSOR_TYPE": "none"}
+    return run(BUILD, "--binary", zoo_binary(), "--output", folder, *options, env=environment).strip()
+
+
+def check_control(package, root):
+    def field(name):
+        return run("dpkg-deb", "--field", package, name).strip()
+
+    assert field("Version") == run(zoo_binary(), "--version").split()[1].replace("-", "~")
+    assert field("Architecture") == run("dpkg", "--print-architecture").strip()
+    assert re.fullmatch(r"adduser, libc6 \(>= [\d.]+\), libgcc-s1 \(>= [\d.]+\)", field("Depends")), field("Depends")
+    assert (root / "DEBIAN/conffiles").read_text().split() == ["/etc/default/zoo-server", "/etc/zoo-server/zoo.cfg"]
+    for line in run("dpkg-deb", "--contents", package).splitlines():
+        assert re.match(r"(drwxr-xr-x|-rwxr-xr-x|-rw-r--r--) root/root ", line), line
+
+
+def check_files(root):
+    theirs = run("dpkg-query", "--listfiles", "zookeeper", "zookeeper-bin").splitlines()
+    assert not [path for path in theirs if path.startswith("/") and (root / path[1:]).is_file()]
+    assert len(list(root.glob("**/systemd/system/zoo-server.service"))) == 1
+    for script in ("zkServer.sh", "zkCli.sh", "zkCleanup.sh"):
+        assert os.access(root / "usr/share/zoo-server/bin" / script, os.X_OK), script
+    # The default configuration is valid, and so are the examples in its comments.
+    default = (root / "etc/zoo-server/zoo.cfg").read_text()
+    (root / "myid").write_text("1")
+    for text in (default, re.sub(r"(?m)^#(?=\w)", "", default)):
+        (root / "zoo.cfg").write_text(text)
+        run(root / "usr/bin/zoo-server", "run", root / "zoo.cfg", "--check", f"-DdataDir={root}")
+
+
+def commands(*parents):
+    """Yields the words and the long options of each command, as `--help` lists them."""
+    text = run(zoo_binary(), *parents, "--help")
+    # The shell parses its options itself, and lists them after those of clap.
+    yield parents, re.findall(r"(?m)^(?:  -\w, | {6})(--[\w-]+)", text.split("\nOptions (as in zkCli")[0])
+    listed = re.search(r"(?ms)^Commands:\n(.*?)\n\n", text)
+    for name in re.findall(r"(?m)^  ([a-z-]+)", listed[1] if listed else ""):
+        if name != "help":
+            yield from commands(*parents, name)
+
+
+def check_manuals_and_completions(root):
+    share = root / "usr/share"
+    bash = share / "bash-completion/completions/zoo-server"
+    zsh = (share / "zsh/vendor-completions/_zoo-server").read_text()
+    fish = (share / "fish/vendor_completions.d/zoo-server.fish").read_text()
+    found = dict(commands())
+    assert "--check" in found["run",] and "--json" in found["log", "verify"], found
+    for words, options in found.items():
+        page = gzip.decompress((share / "man/man1" / ("-".join(["zoo-server", *words]) + ".1.gz")).read_bytes()).decode()
+        press_tab = f"""COMP_WORDS=(zoo-server {" ".join(words)} --) COMP_CWORD={len(words) + 1}
+            $(complete -p zoo-server | grep -Po '(?<=-F )\\S+') zoo-server -- "${{COMP_WORDS[-2]}}"; echo "${{COMPREPLY[@]}}" """
+        offered = run("bash", "-c", f"source {bash}; {press_tab}").split()
+        for option in options:
+            assert option.replace("-", r"\-") in page and option in offered, (words, option, offered)
+            assert option in zsh and f"-l {option[2:]}" in fish, (words, option)
+
+
+def main():
+    with tempfile.TemporaryDirectory(prefix="zoo-test-package-", dir=os.environ.get("ZOO_TEST_TMP")) as folder:
+        package, root = build(folder), Path(folder, "root")
+        run("dpkg-deb", "--raw-extract", package, root)
+        check_control(package, root)
+        check_files(root)
+        check_manuals_and_completions(root)
+    print("ok")
+
+
+if __name__ == "__main__":
+    sys.exit(main())
