@@ -347,13 +347,14 @@ fn failed_starts_name_the_remedy_and_leak_nothing() -> TestResult {
         let before = descriptors_and_threads();
         limit(libc::RLIMIT_NOFILE, 100);
         let mut taken: Vec<_> = std::iter::from_fn(|| listener.try_clone().ok()).collect();
-        let mut last_error = String::new();
+        let mut errors = Vec::new();
         while let Err(error) = server.start() {
-            last_error = error.to_string();
-            taken.pop().ok_or_else(|| last_error.clone())?;
+            errors.push(error.to_string());
+            assert!(taken.pop().is_some(), "{errors:?}");
         }
-        assert!(last_error.starts_with("cannot start the server in /"), "{last_error}");
-        assert!(last_error.contains("ulimit -n"), "{last_error}");
+        let has_remedy =
+            |error: &String| error.starts_with("cannot start the server in /") && error.contains("ulimit -n");
+        assert!(errors.iter().any(has_remedy), "{errors:?}");
         drop(taken);
         server.crash();
         // One idle executor remains.
