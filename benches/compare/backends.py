@@ -26,7 +26,7 @@ SETUPS = (("one server", One, (("get", 32, 32), ("get", 64, 1), *WRITES, ("creat
 
 def measure(load, backend):
     """Yields each row's name and its requests per second."""
-    os.environ["SERVER_JVMFLAGS"] = f"-Dzoo.io={backend}"
+    os.environ["SERVER_JVMFLAGS"] = f"-Dzookeeper.zoo.io={backend}"
     for name, setup, workloads in SETUPS:
         with setup("zoo") as servers:
             for pid in servers.pids:
