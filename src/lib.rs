@@ -25,6 +25,9 @@
 //! zoo_server = { path = "../zoo_server" }
 //! ```
 //!
+//! With glibc 2.43 or later, glommio compiles only if `C_INCLUDE_PATH` names the checkout's `.cargo/include`. Builds inside
+//! the checkout set this variable themselves.
+//!
 //! | To | Use |
 //! |---|---|
 //! | run a server inside your program or test | [`ZookeeperServer`], configured with a [`Builder`] |
