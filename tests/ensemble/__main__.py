@@ -162,10 +162,10 @@ def call(address, server):
 # Without this limit, silent connections would outlast the scenario's timeout.
 @case(config={"initLimit": 100})
 def strangers(ensemble, load):
-    """Silent connections fill the leader's peer ports: a killed follower rejoins, an unlisted server is rejected"""
+    """Silent connections fill the leader's peer ports: a killed follower rejoins, an unlisted server is admitted"""
     term = leader, _ = ensemble.term()
     if ensemble[leader].kind != "zoo":
-        raise Skip("an Apache leader accepts every server")
+        raise Skip("silent connections block an Apache leader's port")
     host, quorum, election = ensemble.peer_address(leader).rsplit(":", 2)
     follower = others(ensemble, leader)[0]
     ensemble.kill(follower)
@@ -178,8 +178,24 @@ def strangers(ensemble, load):
         back(ensemble, load, follower)
         if ensemble.term() != term:
             raise Wrong("the leader has changed")
-        if call((host, int(quorum)), 77):
-            raise Wrong("the leader responded to a server that is in no configuration")
+        if not call((host, int(quorum)), 77):
+            raise Wrong("the leader did not respond to a server that is in no configuration")
+
+
+@case(size=5, initial=(1, 2, 3), start=(1, 2, 3))
+def grow_rolling(ensemble, load):
+    """Three members become five without reconfig: the new ones start, then the old ones restart, the leader last"""
+    leader = ensemble.leader()
+    ensemble.initial = None
+    for identity, member in ensemble.members.items():
+        member.extra_lines = ensemble.member_lines(identity)
+    back(ensemble, load, 4, 5)
+    if ensemble[leader].kind == "zoo" and "not in this leader's configuration" not in ensemble[leader].log():
+        raise Wrong("the leader did not warn about the unknown servers")
+    for identity in [*others(ensemble, leader, 4, 5), leader]:
+        ensemble.stop(identity)
+        load.progress()
+        back(ensemble, load, identity)
 
 
 # --- pauses --------------------------------------------------------------------------------------------

@@ -16,7 +16,7 @@ import traceback
 
 from tests.hostile import arena as arenas
 # Importing these modules registers their attacks, in this order.
-from tests.hostile import costly_requests, sessions, connections, strangers, admin_port  # noqa: F401
+from tests.hostile import costly_requests, sessions, connections, peers, admin_port  # noqa: F401
 
 ATTEMPTS = 3
 

@@ -265,14 +265,14 @@ impl World {
         if !is_listening {
             let links: Vec<LinkId> = process.links.keys().copied().collect();
             links.into_iter().for_each(|link| self.close_link(server, link));
-        } else if self.plan.has_strangers && self.is_faulty {
-            self.stranger_calls(server);
+        } else if self.plan.has_impostors && self.is_faulty {
+            self.impostor_calls(server);
         }
     }
 
-    /// Connects a stranger (a server that is not a member) to the leader's quorum port. The stranger pretends to be a
+    /// Connects an impostor to the leader's quorum port. The impostor pretends to be a
     /// member that has accepted a later epoch, often the highest possible one.
-    fn stranger_calls(&mut self, leader: usize) {
+    fn impostor_calls(&mut self, leader: usize) {
         let mut random = Random::new(self.plan.seed ^ self.now);
         let member = server_id((leader + 1 + random.index(self.servers.len() - 1)) % self.servers.len());
         let accepted = if random.one_in(2) { i32::MAX as u32 - 2 } else { random.below(1 << 16) as u32 };
@@ -282,7 +282,7 @@ impl World {
         let Some(process) = self.process(leader) else { return };
         process.next_link += 1;
         let link = LinkId(process.next_link);
-        self.trace(|| format!("a stranger tells {leader} that {member:?} has promised epoch {accepted:#x}"));
+        self.trace(|| format!("an impostor tells {leader} that {member:?} has promised epoch {accepted:#x}"));
         for event in [Event::LinkOpened(link, PEER), Event::LinkBytes(link, bytes), Event::LinkClosed(link)] {
             self.tell_replica(leader, event);
         }

@@ -271,8 +271,8 @@ pub struct Plan {
     pub checks_disks: bool,
     /// When the run heals a quorum, it leaves some disks full: as many as the ensemble can tolerate.
     pub keeps_full: bool,
-    /// Strangers connect to the quorum port of every new leader.
-    pub has_strangers: bool,
+    /// Impostors connect to the quorum port of every new leader.
+    pub has_impostors: bool,
     /// Whether the disk needs free space to overwrite a block, as btrfs does. If so, a full disk rejects even writes
     /// into reserved segments.
     pub copies_on_write: bool,
@@ -397,7 +397,7 @@ impl Plan {
             backlog: Backlog::of(seed, participants + observers).filter(|_| !is_early),
             checks_disks: true,
             keeps_full: participants > 1 && Random::new(seed ^ 0xf011).one_in(3),
-            has_strangers: participants > 1 && Random::new(seed ^ 0x57a6).one_in(8),
+            has_impostors: participants > 1 && Random::new(seed ^ 0x57a6).one_in(8),
             copies_on_write: Random::new(seed ^ 0xb7f5).one_in(3),
             has_real_files: false,
             stops_at_promotion: false,

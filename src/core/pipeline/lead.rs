@@ -157,9 +157,6 @@ impl Pipeline {
     ///
     /// `request.owner` normally identifies the link to the learner that forwarded the request ([`Owner::learner`]). The
     /// leader treats that link as the owner of the session.
-    ///
-    /// If the learner was not allowed to forward the request, the caller passes [`Owner::BARRED`] instead. The leader
-    /// does not execute such a request, and only creates an error transaction with SESSION_MOVED.
     pub fn process_forwarded(
         &mut self,
         now: WallTime,
@@ -169,10 +166,6 @@ impl Pipeline {
     ) -> Done {
         let answered = sink.reply.len();
         let done = match request.op {
-            _ if request.owner == Owner::BARRED => {
-                let header = self.next_header(now, request.session, request.xid.0, request.op);
-                self.commit_error(header, ErrorCode::SESSION_MOVED, sink)
-            }
             OpCode::CREATE_SESSION => self.create_session_for(now, mono, request, sink),
             // Like Apache, create a `closeSession` transaction even for an unknown session, because the learner waits
             // for that transaction.

@@ -243,10 +243,10 @@ impl Replica {
         self.member().into_iter().flat_map(Member::learners)
     }
 
-    /// Returns the rank of the learner on `link`: voter, observer or stranger (a server outside the configuration). The
+    /// Returns the rank of the learner on `link`: voter, observer or unknown (a server outside the configuration). The
     /// rank shows how much the leader depends on that learner.
     pub fn learner_rank(&self, link: LinkId) -> LearnerRank {
-        self.member().map_or(LearnerRank::Stranger, |member| member.learner_rank(link))
+        self.member().map_or(LearnerRank::Unknown, |member| member.learner_rank(link))
     }
 
     /// Whether this member is in doubt: it may have lost acknowledged writes. It must not vote until it has received a

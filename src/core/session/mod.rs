@@ -50,10 +50,6 @@ impl Owner {
     /// No real connection has this value, because no connection has the slot number 2^32 - 1.
     pub const MOVED: Self = Self(u64::MAX);
 
-    /// A placeholder owner for a request that a learner forwarded without permission. The leader rejects such a
-    /// request, even a `closeSession`, as if the session had moved.
-    pub const BARRED: Self = Self(u64::MAX - 1);
-
     /// The owner of sessions whose clients are connected to the learner on `link`.
     pub const fn learner(link: u32) -> Self {
         Self(Self::LEARNER | link as u64)
@@ -460,7 +456,7 @@ impl Sessions {
         if session.closing {
             return Err(SessionError::Closing);
         }
-        if owner == Owner::MOVED || owner == Owner::BARRED {
+        if owner == Owner::MOVED {
             return Err(SessionError::Moved);
         }
         if *session.owner.get_or_insert(owner) == owner { Ok(()) } else { Err(SessionError::Moved) }

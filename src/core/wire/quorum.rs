@@ -335,16 +335,6 @@ pub fn moved_to_bytes(sessions: &[SessionId]) -> Bytes {
     out.into()
 }
 
-/// Builds the leader's refusal of a REVALIDATE. The leader refuses if the session is live, but the requesting learner
-/// is not allowed to serve it.
-///
-/// The refusal travels in a PING, in the list of moved sessions (see [`moved_to_bytes`]). It consists of two entries:
-/// the session's id, then [`SessionId::NONE`]. Learners of earlier releases do not recognize this pair, and treat the
-/// session as moved.
-pub const fn withheld(session: SessionId) -> [SessionId; 2] {
-    [session, SessionId::NONE]
-}
-
 /// Decodes the output of [`moved_to_bytes`]. A partial last entry is an error.
 pub fn decode_moved(data: &[u8]) -> Result<Vec<SessionId>, DecodeError> {
     let mut reader = Reader::new(data);

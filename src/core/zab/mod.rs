@@ -126,18 +126,6 @@ fn next_action<T>(actions: &mut VecDeque<T>) -> Option<T> {
     action
 }
 
-/// How a leader treats strangers, which are servers that are in no configuration. A stranger never votes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Strangers {
-    /// The leader rejects strangers.
-    Refused,
-    /// Strangers may follow, because a new server must follow the leader before a reconfiguration can add it. The
-    /// leader does not trust what strangers report about their clients.
-    Joining,
-    /// Strangers may follow, and the leader trusts them almost as much as members.
-    Accepted,
-}
-
 /// What a leader or a learner needs to know when it starts.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -157,8 +145,6 @@ pub struct Options {
     /// wait never exceeds initLimit. The servers that voted for this leader normally connect at once. If they do not
     /// connect, their votes were stale, and they may have another leader by now.
     pub epoch_patience_ms: u64,
-    /// For a leader: how to treat servers that are in no configuration.
-    pub strangers: Strangers,
     /// For a learner: whether to force the leader to send a snapshot. The learner then hides its own history from the
     /// leader. Set this flag when you reconnect to the same leader after a [`LearnerAction::Abandon`] that asked for a
     /// snapshot.
@@ -199,7 +185,6 @@ impl Options {
             last_seen: None,
             reconfig_enabled: false,
             epoch_patience_ms: u64::MAX,
-            strangers: Strangers::Accepted,
             want_snapshot: false,
             record_bytes_max: usize::MAX,
             reported_epoch: Epoch(0),

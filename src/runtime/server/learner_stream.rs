@@ -32,13 +32,13 @@ const STATE_PIECE_BYTES: usize = 1 << 20;
 const STREAMS_MAX: usize = 32;
 
 /// Returns how many streams may run before a learner of this rank is refused a new one. All running streams count,
-/// whichever learners they serve. Observers and strangers (servers outside the configuration) have lower limits than
+/// whichever learners they serve. Observers and servers outside the configuration have lower limits than
 /// voters, so some streams always remain for voters.
 const fn streams_max(rank: LearnerRank) -> usize {
     match rank {
         LearnerRank::Voter => STREAMS_MAX,
         LearnerRank::Observer => STREAMS_MAX / 2,
-        LearnerRank::Stranger => STREAMS_MAX / 4,
+        LearnerRank::Unknown => STREAMS_MAX / 4,
     }
 }
 
@@ -204,7 +204,7 @@ mod tests {
         let executor = spawn("learner-ranks", None, executor::Options::default(), || async {
             let all = LearnerStreams::new(PathBuf::new());
             let mut streams = Vec::new();
-            for (rank, most) in [(LearnerRank::Stranger, 8), (LearnerRank::Observer, 16), (LearnerRank::Voter, 32)] {
+            for (rank, most) in [(LearnerRank::Unknown, 8), (LearnerRank::Observer, 16), (LearnerRank::Voter, 32)] {
                 for _ in 0..40 {
                     streams.extend(all.log(rank, Zxid(1), Zxid(2))().expect("a thread"));
                 }

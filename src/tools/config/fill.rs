@@ -284,7 +284,6 @@ impl QuorumConfig {
                 read_only_mode: config.session.read_only_mode,
                 local_sessions: self.local_sessions,
                 local_session_upgrading: self.local_sessions_upgrading,
-                accept_unknown: self.tuning.accept_unknown,
                 // Keep far more transactions in memory than Apache's default of 500. A learner that was away for a
                 // minute then gets a diff instead of a snapshot.
                 history: HistoryOptions {

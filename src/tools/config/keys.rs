@@ -188,7 +188,6 @@ pub(super) const ACTS: &[&str] = &[
     "zoo.audit.queueSizeInKb",
     "zoo.io",
     "zoo.log.core",
-    "zoo.quorum.acceptUnknown",
     "zoo.replica.core",
     "zoo.sessionPasswords",
     "zoo.shard.cores",
@@ -289,6 +288,8 @@ const NO_SUCH_PART: &[&str] = &[
     "watcherCleanIntervalInSeconds",
     "watcherCleanThreadsNum",
     "watcherCleanThreshold",
+    // Earlier builds of this server needed this key to accept servers that the configuration does not list.
+    "zoo.quorum.acceptUnknown",
 ];
 
 #[cfg(test)]

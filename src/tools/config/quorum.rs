@@ -80,8 +80,6 @@ pub struct QuorumTuning {
     pub leader_serves: bool,
     /// `commitLogCount`: minimum number of transactions kept in memory for reconnecting learners.
     pub history_len: u32,
-    /// Whether the leader accepts learners that are not in any configuration (`zoo.quorum.acceptUnknown`).
-    pub accept_unknown: bool,
 }
 
 impl QuorumTuning {
@@ -100,7 +98,6 @@ impl QuorumTuning {
             notification_max_ms: positive(settings.lenient_int("fastleader.maxNotificationInterval", 60_000), 60_000),
             leader_serves: settings.text("leaderServes").is_none_or(|setting| setting.value != "no"),
             history_len: positive(settings.lenient_int("commitLogCount", 500), 500).max(500),
-            accept_unknown: settings.boolean("zoo.quorum.acceptUnknown", false)?,
         };
         tuning.notification_max_ms = tuning.notification_max_ms.max(tuning.notification_min_ms);
         Ok(tuning)
@@ -125,7 +122,6 @@ const ENSEMBLE_KEYS: &[&str] = &[
     "quorumCnxnTimeoutMs",
     "quorumListenOnAllIPs",
     "sslQuorum",
-    "zoo.quorum.acceptUnknown",
 ];
 
 /// The values of the ensemble's configuration keys. As in Apache ZooKeeper, a malformed value is an error even on a

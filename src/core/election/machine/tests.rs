@@ -568,8 +568,8 @@ fn the_newest_message_to_a_peer_replaces_the_queued_one() {
     election.handle(at(1), ServerId(2), &says(Looking, 2, 5, 1));
     election.handle(at(1), ServerId(3), &says(Looking, 3, 5, 1));
     assert_eq!(sent(&mut election), [(2, Looking, 3, 1), (3, Looking, 3, 1)]);
-    for stranger in 0..2 * SENDS_MAX as i64 {
-        election.handle(at(2), ServerId(1000 + stranger), &says(Looking, 3, 5, 1));
+    for unknown in 0..2 * SENDS_MAX as i64 {
+        election.handle(at(2), ServerId(1000 + unknown), &says(Looking, 3, 5, 1));
     }
     assert_eq!(sent(&mut election).len(), SENDS_MAX);
 }

@@ -14,7 +14,7 @@ use crate::ids::Epoch;
 use crate::replica::core::Core;
 use crate::replica::message::ConnectionId;
 use crate::time::Instant;
-use crate::zab::{History, Strangers};
+use crate::zab::History;
 
 /// The outcome of a leader's or learner's work. After an error, the role must do nothing more.
 pub(crate) type Step = Result<(), StepDown>;
@@ -71,15 +71,6 @@ impl Context<'_> {
     /// `reconfigEnabled`: whether clients or other servers can change the configuration.
     pub(super) fn is_reconfig_enabled(&self) -> bool {
         self.core.pipeline().options().reconfig_enabled
-    }
-
-    /// The policy for servers that are in no configuration.
-    pub(super) fn strangers(&self) -> Strangers {
-        match (self.options.accept_unknown(), self.is_reconfig_enabled()) {
-            (true, _) => Strangers::Accepted,
-            (false, true) => Strangers::Joining,
-            (false, false) => Strangers::Refused,
-        }
     }
 
     /// Publishes the batches that are ready, together with the time at which this member's lease ends.

@@ -36,12 +36,6 @@ pub struct EnsembleOptions {
     pub local_sessions: bool,
     /// `localSessionsUpgradingEnabled`: whether a local session becomes global when it creates an ephemeral znode.
     pub local_session_upgrading: bool,
-    /// `zoo.quorum.acceptUnknown`: whether the leader accepts and trusts servers that are outside the configuration.
-    ///
-    /// If this is false, the leader rejects such servers unless `reconfigEnabled` is set. In that case they may follow,
-    /// because a new server must follow before a reconfiguration can add it. The leader still does not trust what they
-    /// report about their clients.
-    pub accept_unknown: bool,
     /// Limits on how many committed transactions the server keeps in memory. A leader uses these transactions to
     /// synchronize learners that reconnect.
     pub history: HistoryOptions,
@@ -69,7 +63,6 @@ impl EnsembleOptions {
             read_only_mode: false,
             local_sessions: false,
             local_session_upgrading: false,
-            accept_unknown: false,
             history: HistoryOptions::default(),
             packet_bytes_max: storage::core::Options::default().record_len_max,
             is_new: false,
@@ -112,10 +105,6 @@ impl MemberOptions {
 
     pub(super) const fn read_only_mode(&self) -> bool {
         self.options.read_only_mode
-    }
-
-    pub(super) const fn accept_unknown(&self) -> bool {
-        self.options.accept_unknown
     }
 
     pub(super) const fn packet_bytes_max(&self) -> usize {

@@ -308,7 +308,7 @@ impl Member {
     }
 
     pub(crate) fn learner_rank(&self, link: LinkId) -> LearnerRank {
-        self.leading().map_or(LearnerRank::Stranger, |leading| leading.rank(link))
+        self.leading().map_or(LearnerRank::Unknown, |leading| leading.rank(link))
     }
 
     pub(crate) fn is_in_doubt(&self, core: &Core) -> bool {

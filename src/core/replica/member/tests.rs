@@ -983,6 +983,7 @@ fn an_unidentified_peer_on_the_quorum_port_uses_little_memory() {
     assert!(taken <= 128 << 10, "closed after {taken} bytes");
 }
 
+mod admission;
 mod doubt;
 mod ending;
 mod full_disk;
@@ -990,7 +991,6 @@ mod keys;
 mod reconfig;
 mod refusing;
 mod sessions;
-mod strangers;
 
 #[test]
 fn a_learner_backs_off_when_the_leader_keeps_closing_its_connection() {

@@ -59,7 +59,6 @@ fn zab_options(cx: &Context<'_>, outcome: &Outcome, want_snapshot: bool) -> zab:
     options.last_seen = cx.configurations.last_seen().cloned();
     options.epoch_patience_ms = cx.backoff.epoch_patience_ms(cx.options);
     options.reconfig_enabled = cx.is_reconfig_enabled();
-    options.strangers = cx.strangers();
     let epochs = cx.disk.epochs();
     options.history = epochs.history;
     // A restored member has currentEpoch 0 until it joins a leader. But a member can also return to currentEpoch 0 by

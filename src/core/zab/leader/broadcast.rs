@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::{Leader, LeaderAction, LeaderPhase, LinkId, OUTSTANDING_BYTES_MAX, OUTSTANDING_MAX};
 use crate::ids::{ServerId, SessionId, Zxid};
 use crate::time::Instant;
-use crate::wire::quorum::{PacketType, QuorumPacket, withheld};
+use crate::wire::quorum::{PacketType, QuorumPacket};
 use crate::zab::follows;
 
 /// The maximum number of moved sessions that the leader lists in one ping. This list tells a learner which of its
@@ -196,7 +196,6 @@ impl Leader {
             self.ask_whether_saved(ends_term);
             self.send_withheld();
             self.retire_if_alone();
-            self.close_paused();
         }
         reconfigures
     }
@@ -295,21 +294,6 @@ impl Leader {
         self.still_elsewhere(link, session);
         let (round, bytes, last) = (self.ping_round, self.proposed_bytes, self.last_proposed);
         if let Some(packet) = self.links.get_mut(&link).and_then(|link| link.ping(round, bytes, last)) {
-            self.send(link, packet);
-        }
-    }
-
-    /// Rejects a learner's request to take over a session ([`LeaderAction::Revalidate`]), but keeps the session alive.
-    /// Use this for a live session that the learner is not allowed to own.
-    ///
-    /// The leader sends this rejection in a ping, because a REVALIDATE reply could only say "expired". That would make
-    /// the client give up its session. An Apache learner ignores the rejection, so its client gets no answer and tries
-    /// another server.
-    pub fn withhold(&mut self, link: LinkId, session: SessionId) {
-        let (round, bytes, last) = (self.ping_round, self.proposed_bytes, self.last_proposed);
-        let Some(entry) = self.links.get_mut(&link).filter(|link| link.moved.len() < MOVED_MAX) else { return };
-        entry.moved.extend(withheld(session));
-        if let Some(packet) = entry.ping(round, bytes, last) {
             self.send(link, packet);
         }
     }

@@ -11,18 +11,7 @@
 //! Apache learner sends no such report before NEWLEADER, so the leader sends it the records without waiting.
 //!
 //! A learner needs time to acknowledge NEWLEADER, because it first saves its state. An Apache learner must also install
-//! its snapshot first. During this wait, the leader queues the learner's live traffic in memory, but only for members
-//! and trusted non-members.
-//!
-//! An untrusted non-member must not be able to fill the leader's memory with queued traffic. So the leader *pauses*
-//! such a learner, and sends it nothing more until it has acknowledged NEWLEADER. The leader then sends, in pieces, the
-//! transactions that were committed during the pause. UPTODATE and live traffic follow.
-//!
-//! The learner needs no special code for a pause. Under heavy write load, a learner that is not paused also receives
-//! transactions between NEWLEADER and UPTODATE.
-//!
-//! When a reconfiguration is activated, the leader closes the links of paused learners ([`Leader::close_paused`]).
-//! Otherwise they would later receive the reconfiguration as an ordinary committed record, and would never activate it.
+//! its snapshot first. During this wait, the leader queues the learner's live traffic in memory.
 //!
 //! A learner cannot catch up while clients write as fast as it receives the records. For a voter, the leader then slows
 //! down its commits (see `throttle`). It does not do so for other learners, so they may never catch up.
@@ -34,8 +23,8 @@
 use bytes::Bytes;
 
 use super::broadcast::Proposal;
-use super::link::{Handshake, Link};
-use super::{Leader, LeaderAction, LeaderPhase, LinkId};
+use super::link::Handshake;
+use super::{Leader, LeaderAction, LinkId};
 use crate::ids::Zxid;
 use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket};
@@ -67,7 +56,7 @@ impl Leader {
         link.is_installing = sign.zxid == INSTALLING;
         let (is_waiting, is_installing) = (link.is_waiting, link.is_installing);
         let untaken = self.proposed_bytes - link.taken_bytes;
-        let has_new_leader = matches!(link.stage, Handshake::Paused | Handshake::AwaitNewLeaderAck);
+        let has_new_leader = link.stage == Handshake::AwaitNewLeaderAck;
         if is_waiting || has_new_leader && untaken < UNTAKEN_BYTES_MAX {
             self.sync_progress(now, id);
         }
@@ -89,15 +78,13 @@ impl Leader {
     /// Tells which part of the log is still needed by learners that are catching up. The leader must keep every record
     /// whose zxid is higher than the returned one. Returns `None` if no learner is catching up.
     pub fn log_needed(&self) -> Option<Zxid> {
-        let needs_log = |link: &&Link| link.is_catching_up() || link.stage == Handshake::Paused;
-        self.links.values().filter(needs_log).map(|link| link.taken).min()
+        self.links.values().filter(|link| link.is_catching_up()).map(|link| link.taken).min()
     }
 
     /// Sends the learner the next piece of the records that it lacks. Call this only after the connection has sent all
     /// earlier pieces.
     ///
-    /// The last piece is followed by NEWLEADER, or by UPTODATE if the learner received NEWLEADER earlier and was then
-    /// paused.
+    /// The last piece is followed by NEWLEADER.
     pub(super) fn catch_up(&mut self, id: LinkId, history: &History) {
         let Some(link) = self.links.get_mut(&id).filter(|link| link.is_catching_up()) else { return };
         let mut sent = link.sent;
@@ -123,13 +110,7 @@ impl Leader {
         }
         self.note_sent(id, sent);
         self.assert_is_committed(history);
-        match self.links.get(&id).map(|link| link.stage) {
-            Some(Handshake::Resuming) => {
-                self.go_live(id, Handshake::AwaitStart);
-                self.up_to_date(self.now, id);
-            }
-            _ => self.send_new_leader(id),
-        }
+        self.send_new_leader(id);
     }
 
     fn send_log(&mut self, id: LinkId, after: Zxid, history: &History) {
@@ -152,48 +133,13 @@ impl Leader {
         }
     }
 
-    /// Sends NEWLEADER to a learner. Call this after all committed records have been queued for that learner.
+    /// Ends the catch-up of a learner that has all committed records. Sends it NEWLEADER, and then the uncommitted
+    /// proposals, unless it is an observer.
     fn send_new_leader(&mut self, id: LinkId) {
         let text = Bytes::from(self.configuration_for_new_leader().to_text());
         self.send(id, QuorumPacket::with_data(PacketType::NEWLEADER, self.start_of_epoch(), text));
-        // The leader pauses an untrusted non-member: that learner gets no proposals until it acknowledges NEWLEADER.
-        // All other learners get new proposals from now on. No pause is needed before the leader is established,
-        // because there are no proposals yet.
-        let is_paused =
-            self.phase == LeaderPhase::Established && self.links.get(&id).is_some_and(|link| self.is_limited(link));
-        if !is_paused {
-            return self.go_live(id, Handshake::AwaitNewLeaderAck);
-        }
         let Some(link) = self.links.get_mut(&id) else { return };
-        link.stage = Handshake::Paused;
-        link.taken_bytes = self.proposed_bytes;
-    }
-
-    /// Resumes sending to a paused learner, after it has acknowledged NEWLEADER.
-    pub(super) fn resume(&mut self, id: LinkId, history: &History) {
-        let Some(link) = self.links.get_mut(&id) else { return };
-        link.stage = Handshake::Resuming;
-        link.is_installing = false;
-        self.catch_up(id, history);
-    }
-
-    /// Disconnects the learners whose synchronization is paused or resuming. Call this when a reconfiguration is
-    /// activated. Otherwise these learners would later receive the reconfiguration as an ordinary committed record, and
-    /// would never activate it.
-    pub(super) fn close_paused(&mut self) {
-        for id in [self.links_in(Handshake::Paused), self.links_in(Handshake::Resuming)].concat() {
-            self.close(
-                id,
-                "the ensemble was reconfigured while this learner was synchronizing; it can reconnect".to_owned(),
-            );
-        }
-    }
-
-    /// Ends the catch-up of a learner that has all committed records. Sends it the uncommitted proposals, unless it is
-    /// an observer.
-    fn go_live(&mut self, id: LinkId, stage: Handshake) {
-        let Some(link) = self.links.get_mut(&id) else { return };
-        link.stage = stage;
+        link.stage = Handshake::AwaitNewLeaderAck;
         link.taken_bytes = self.proposed_bytes;
         if link.observer {
             return;

@@ -12,7 +12,7 @@ use crate::time::Instant;
 use crate::wire::handover;
 use crate::wire::jute::Reader;
 use crate::wire::quorum::{LeaderInfo, LearnerInfo, PROTOCOL_VERSION, PacketType, QuorumPacket};
-use crate::zab::{EPOCH_MAX, History, Strangers};
+use crate::zab::{EPOCH_MAX, History};
 
 impl Leader {
     /// Handles a learner's first packet, which carries its id and its accepted epoch.
@@ -28,7 +28,7 @@ impl Leader {
         if packet.zxid < Zxid::ZERO || accepted >= EPOCH_MAX {
             return Err(format!("server {} reports the invalid epoch {:#x}", server.0, accepted.0));
         }
-        if self.keeps_waiting(now, id, server, packet) {
+        if self.keeps_waiting(now, id, packet) {
             return Ok(());
         }
         // A server that reconnects has abandoned its older link, so close that link.
@@ -50,7 +50,7 @@ impl Leader {
         } else {
             self.ending_in_steps.remove(&server);
         }
-        self.limit_strangers();
+        self.limit_unknown_servers();
         if is_collecting {
             // The new epoch must exceed the accepted epoch of every member that has connected. Non-members do not
             // count. A non-member whose accepted epoch exceeds the new epoch cannot join.
@@ -100,12 +100,6 @@ impl Leader {
         }
         if server == self.options.my_id {
             return Err(format!("server {} is the leader itself: two servers have the same myid", server.0));
-        }
-        if !self.options.is_member(server) && self.options.strangers == Strangers::Refused {
-            let id = server.0;
-            return Err(format!(
-                "server {id} is not in the configuration: add server.{id} on all servers, or set zoo.quorum.acceptUnknown=true to allow it"
-            ));
         }
         Ok(server)
     }
@@ -309,10 +303,6 @@ impl Leader {
         }
         link.deadline = deadline;
         link.alive_until_tick = link.alive_until_tick.max(alive);
-        if link.stage == Handshake::Paused {
-            self.resume(id, history);
-            return Ok(());
-        }
         link.stage = Handshake::AwaitStart;
         let (server, observer) = (link.server, link.observer);
         self.acks_changed = true;

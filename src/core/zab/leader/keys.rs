@@ -10,7 +10,6 @@ use crate::ids::ServerId;
 use crate::time::Instant;
 use crate::wire::quorum::{LearnerInfo, PacketType, QuorumPacket};
 use crate::wire::session_key::KeyUse;
-use crate::zab::Strangers;
 
 /// How long clients have to replace their session passwords before a server without key support may join. Such a server
 /// cannot check passwords that are derived from the session password key.
@@ -63,10 +62,7 @@ impl Leader {
     /// After a server without key support disconnects, the leader waits for `initLimit` before it activates a key. That
     /// server might just be restarting, and its return would force the leader to withdraw the key again.
     pub fn plan_key(&mut self, now: Instant, own: KeyUse, is_in_use: bool) -> Option<KeyPlan> {
-        // Ignore what untrusted non-members report about their key support. Clients do not depend on those servers, and
-        // anybody can connect as a non-member.
-        let counts = |link: &&Link| link.held.is_some() || link.stage > Handshake::Greeting && !self.is_limited(link);
-        let said = || self.links.values().filter(counts).map(|link| link.key);
+        let said = || self.links.values().filter(|link| link.has_said_who()).map(|link| link.key);
         let is_any = |key| said().any(|said| said == key);
         if own == KeyUse::Unable || is_any(KeyUse::Unable) {
             let is_needed = is_in_use || is_any(KeyUse::InUse);
@@ -102,10 +98,9 @@ impl Leader {
     /// server cannot verify the passwords that were derived from the key. So the leader first stops using the key, and
     /// gives the clients time to get new passwords. Meanwhile, the leader stores the server's first packet and does not
     /// process it.
-    pub(super) fn keeps_waiting(&mut self, now: Instant, id: LinkId, server: ServerId, packet: &QuorumPacket) -> bool {
+    pub(super) fn keeps_waiting(&mut self, now: Instant, id: LinkId, packet: &QuorumPacket) -> bool {
         let key = KeyUse::read(packet);
-        let counts = self.options.is_member(server) || self.options.strangers == Strangers::Accepted;
-        let waits = counts && key == KeyUse::Unable && self.admits_unable_at().is_none_or(|at| now < at);
+        let waits = key == KeyUse::Unable && self.admits_unable_at().is_none_or(|at| now < at);
         let link = self.links.get_mut(&id).expect("packet() checked that the link exists");
         link.key = key;
         link.held = waits.then(|| packet.clone());

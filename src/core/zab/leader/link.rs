@@ -29,12 +29,6 @@ pub(super) enum Handshake {
     /// The leader is sending the committed history as fast as the connection allows. The learner gets no new proposals
     /// yet.
     CatchingUp,
-    /// The history and NEWLEADER were sent to a learner that is not a member. The leader sends nothing more until this
-    /// learner acknowledges NEWLEADER.
-    Paused,
-    /// The paused learner has acknowledged NEWLEADER. The leader now sends the records that were committed during the
-    /// pause, in the same way as in `CatchingUp`.
-    Resuming,
     /// The leader has sent its history and NEWLEADER. The learner does not count towards commits yet.
     AwaitNewLeaderAck,
     /// This learner has acknowledged NEWLEADER. The leader is still waiting until a quorum has done so.
@@ -170,13 +164,11 @@ impl Link {
 
     /// Whether the learner is receiving the committed history piece by piece.
     pub(super) const fn is_catching_up(&self) -> bool {
-        matches!(self.stage, Handshake::CatchingUp | Handshake::Resuming)
+        matches!(self.stage, Handshake::CatchingUp)
     }
 
-    /// Whether the leader sends new PROPOSAL, COMMIT and INFORM packets to this learner as they occur. Normally this is
-    /// true once NEWLEADER is sent. The exception is an untrusted non-member that joins an established leader (see the
-    /// stage `Paused`). Such a learner must first acknowledge NEWLEADER, and then catch up on the records that it
-    /// missed.
+    /// Whether the leader sends new PROPOSAL, COMMIT and INFORM packets to this learner as they occur. This is true
+    /// once NEWLEADER is sent.
     pub(super) fn is_forwarding(&self) -> bool {
         self.stage >= Handshake::AwaitNewLeaderAck
     }

@@ -30,6 +30,7 @@
 //! new ping, and only then answers. A leader that has been replaced gets no such quorum. It therefore answers no SYNC,
 //! even if it still believes that it leads.
 
+mod admission;
 mod broadcast;
 mod catch_up;
 mod discovery;
@@ -37,7 +38,6 @@ mod keys;
 mod lease;
 mod link;
 mod reconfig;
-mod strangers;
 pub(super) mod sync;
 mod throttle;
 
@@ -45,13 +45,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use self::admission::LearnerRank;
 use self::broadcast::PendingSync;
 pub use self::keys::KeyPlan;
 use self::keys::Keys;
 use self::lease::Rounds;
 use self::link::{Handshake, Link};
 use self::reconfig::Unsaved;
-pub use self::strangers::LearnerRank;
 use self::throttle::Throttle;
 use super::{History, LinkId, Options, next_action};
 use crate::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};
@@ -69,7 +69,7 @@ use crate::wire::quorum::{
 /// it may reconnect before the leader notices that its old link has closed.
 ///
 /// At the limit, a new link evicts a link whose peer has not identified itself. If all peers have identified
-/// themselves, the new link evicts a stranger's link.
+/// themselves, the new link evicts the link of an unknown server.
 pub const LINKS_MAX: usize = 512;
 
 /// The leader steps down when it has twice this many uncommitted proposals. Such a backlog means that its learners
@@ -402,6 +402,10 @@ impl Leader {
         if let Some(link) = self.links.remove(&link) {
             // The learner may follow another leader by now, so its ACK of NEWLEADER must no longer count.
             self.new_leader_acks.remove(&link.server);
+            if !self.options.is_member(link.server) {
+                // A peer may connect under any number of ids.
+                self.ending_in_steps.remove(&link.server);
+            }
         }
         self.syncs.retain(|sync| sync.link != Some(link));
         self.acks_changed = true;
@@ -434,23 +438,19 @@ impl Leader {
         let result = match link.stage {
             Handshake::Greeting => self.greeting(now, id, &packet),
             Handshake::AwaitAckEpoch => self.ack_epoch(now, id, &packet, history),
-            Handshake::CatchingUp | Handshake::Paused | Handshake::Resuming | Handshake::AwaitNewLeaderAck
-                if packet.kind == PacketType::PING =>
-            {
+            Handshake::CatchingUp | Handshake::AwaitNewLeaderAck if packet.kind == PacketType::PING => {
                 self.sign_of_life(now, id, &packet, history);
                 Ok(())
             }
-            Handshake::Paused | Handshake::AwaitNewLeaderAck => self.first_ack(now, id, &packet, history),
-            Handshake::Resuming | Handshake::AwaitStart if packet.kind == PacketType::ACK => {
+            Handshake::AwaitNewLeaderAck => self.first_ack(now, id, &packet, history),
+            Handshake::AwaitStart if packet.kind == PacketType::ACK => {
                 self.ack(id, packet.zxid);
                 Ok(())
             }
             Handshake::Serving => self.serve(now, id, packet),
-            Handshake::AwaitEpoch
-            | Handshake::AwaitEpochQuorum
-            | Handshake::CatchingUp
-            | Handshake::Resuming
-            | Handshake::AwaitStart => Err(format!("unexpected packet {:?}", packet.kind)),
+            Handshake::AwaitEpoch | Handshake::AwaitEpochQuorum | Handshake::CatchingUp | Handshake::AwaitStart => {
+                Err(format!("unexpected packet {:?}", packet.kind))
+            }
         };
         if let Err(why) = result {
             self.close(id, why);
@@ -549,8 +549,8 @@ impl Leader {
                     Some((*id, format!("learner timed out ({:?})", link.stage)))
                 } else if link.has_joined() && link.lag.is_overdue(now, limit) {
                     Some((*id, "a proposal was not acknowledged within syncLimit".to_owned()))
-                } else if link.is_forwarding() && self.proposed_bytes - link.taken_bytes > self.link_bytes_max(link) {
-                    Some((*id, format!("learner is more than {} bytes behind", self.link_bytes_max(link))))
+                } else if link.is_forwarding() && self.proposed_bytes - link.taken_bytes > LINK_BYTES_MAX {
+                    Some((*id, format!("learner is more than {LINK_BYTES_MAX} bytes behind")))
                 } else {
                     None
                 }

@@ -11,7 +11,7 @@ use crate::wire::op::OpCode;
 use crate::wire::quorum::{LeaderInfo, LearnerInfo};
 use crate::wire::session_key::KeyUse;
 use crate::zab::tests::record;
-use crate::zab::{HistoryOptions, Settings, Strangers};
+use crate::zab::{HistoryOptions, Settings};
 
 const NOW: Instant = Instant(1_000_000);
 const EPOCH: Epoch = Epoch(5);
@@ -667,9 +667,9 @@ fn a_leader_does_not_step_down_for_a_non_member_or_an_implausible_epoch() {
 #[test]
 fn a_member_raises_the_epoch_by_a_bounded_amount_and_a_non_member_not_at_all() {
     let mut leader = Leader::new(options(), NOW, Epoch(4), Epoch(4), zxid(4, 7));
-    let stranger = packet(PacketType::OBSERVERINFO, zxid(70, 0));
-    let stranger = QuorumPacket { data: Some(LearnerInfo::to_bytes(ServerId(9), 0, HistoryId::UNKNOWN)), ..stranger };
-    for (link, packet) in [(A, stranger), (B, info(PacketType::OBSERVERINFO, 4, EPOCH.0 + Epoch::LEAP_MAX + 1))] {
+    let unknown = packet(PacketType::OBSERVERINFO, zxid(70, 0));
+    let unknown = QuorumPacket { data: Some(LearnerInfo::to_bytes(ServerId(9), 0, HistoryId::UNKNOWN)), ..unknown };
+    for (link, packet) in [(A, unknown), (B, info(PacketType::OBSERVERINFO, 4, EPOCH.0 + Epoch::LEAP_MAX + 1))] {
         leader.link_opened(NOW, link);
         leader.packet(NOW, link, packet, &history());
         assert_eq!(leader.epoch(), EPOCH);
@@ -872,42 +872,30 @@ fn the_link_limit_evicts_the_oldest_silent_link_then_the_oldest_non_member_never
     assert_eq!(actions(&mut leader), []);
     join(&mut leader, C, follower_info(3, 4), zxid(4, 7), &history());
     assert!(leader.has_link(A) && leader.has_link(B) && leader.has_link(C) && !leader.has_link(LinkId(10)));
-    // Each link that was silent so far now identifies itself as an observer. None of these observers is in a
-    // configuration.
+    // Each link that was silent so far now identifies itself as an observer of the ensemble.
+    let observers = (1000..1000 + LINKS_MAX as i64).map(ServerId);
+    let mut membership = Membership::clone(&leader.options.membership);
+    let observer = membership.members[&ServerId(4)].clone();
+    membership.members.extend(observers.map(|id| (id, crate::quorum::Member { id, ..observer.clone() })));
+    leader.options.membership = Arc::new(membership);
     for link in 11..10 + LINKS_MAX as u32 - 2 {
-        feed(&mut leader, LinkId(link), info(PacketType::OBSERVERINFO, 1000 + i64::from(link), 4));
+        feed(&mut leader, LinkId(link), info(PacketType::OBSERVERINFO, 990 + i64::from(link), 4));
     }
-    let strangers = |leader: &Leader| leader.learners().filter(|learner| learner.server.0 > 4).count();
-    assert_eq!(strangers(&leader), LINKS_MAX - 2, "this leader accepts strangers");
+    assert_eq!(leader.learners().count(), LINKS_MAX);
     open_silent(&mut leader, 2000, 1);
     assert!(is_closed(&actions(&mut leader), B, "too many connections"));
     assert!(leader.has_link(A) && leader.has_link(C));
 }
 
 #[test]
-fn the_number_of_joining_servers_is_limited() {
-    let mut leader =
-        Leader::new(Options { strangers: Strangers::Joining, ..options() }, NOW, Epoch(4), Epoch(4), zxid(4, 7));
+fn the_number_of_unknown_servers_is_limited() {
+    let mut leader = Leader::new(options(), NOW, Epoch(4), Epoch(4), zxid(4, 7));
     for link in 0..100 {
         leader.link_opened(NOW, LinkId(link));
         feed(&mut leader, LinkId(link), info(PacketType::OBSERVERINFO, 1000 + i64::from(link), 4));
     }
     assert_eq!(leader.learners().count(), 32);
     assert!(leader.has_link(LinkId(99)) && !leader.has_link(LinkId(67)), "the newest links stay open");
-}
-
-/// A proposed configuration can name a member that is missing from this server's configuration file.
-#[test]
-fn a_leader_that_refuses_non_members_accepts_members_of_the_proposed_configuration() {
-    let proposed = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.5=e:1:2\nversion=400000007";
-    let last_seen = Some(Arc::new(Membership::parse_text(proposed).unwrap()));
-    let options = Options { strangers: Strangers::Refused, last_seen, ..options() };
-    let mut leader = Leader::new(options, NOW, Epoch(4), Epoch(4), zxid(4, 7));
-    open_silent(&mut leader, 1, 3);
-    for (link, server, is_refused) in [(A, 5, false), (B, 4, false), (C, 9, true)] {
-        let caused = feed(&mut leader, link, info(PacketType::OBSERVERINFO, server, 4));
-        assert_eq!(is_closed(&caused, link, "zoo.quorum.acceptUnknown"), is_refused, "server {server}");
-    }
 }
 
 #[test]
@@ -1098,24 +1086,6 @@ fn the_session_key_is_used_once_every_member_has_connected_and_supports_it() {
     let later = NOW + options().settings.init_timeout();
     assert_eq!(leader.plan_key(later, KeyUse::Unused, false), Some(KeyPlan::Use));
     assert_eq!(leader.plan_key(later, KeyUse::Unable, true), Some(KeyPlan::Withdraw), "the leader has keys off");
-}
-
-/// When a joining server does not support the session password key, the leader withdraws the key. That closes the
-/// client connections. So an untrusted non-member must not trigger the withdrawal. Otherwise any peer that reaches the
-/// quorum port could disconnect all clients with one packet.
-#[test]
-fn only_trusted_non_members_make_the_leader_withdraw_the_session_key() {
-    for (strangers, plan) in [(Strangers::Joining, None), (Strangers::Accepted, Some(KeyPlan::Withdraw))] {
-        let mut leader = established();
-        leader.options.strangers = strangers;
-        leader.set_key_in_use(NOW, true);
-        leader.key_proposed(KeyPlan::Use);
-        greets(&mut leader, B, keyed_info(PacketType::FOLLOWERINFO, 3, KeyUse::InUse));
-        greets(&mut leader, A, keyed_info(PacketType::FOLLOWERINFO, 2, KeyUse::InUse));
-        let told = greets(&mut leader, C, follower_info(99, 4));
-        assert_eq!(told.is_empty(), strangers == Strangers::Accepted, "a trusted non-member must wait");
-        assert_eq!(leader.plan_key(NOW, KeyUse::InUse, true), plan, "{strangers:?}");
-    }
 }
 
 #[test]

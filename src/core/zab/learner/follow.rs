@@ -42,13 +42,8 @@ impl Learner {
             PacketType::PING => {
                 let moved = decode_moved(data.as_deref().unwrap_or_default())
                     .map_err(|error| Refusal::protocol(format!("PING: {error}")))?;
-                let mut moved = moved.into_iter().peekable();
-                while let Some(session) = moved.next() {
-                    let is_withheld = moved.next_if_eq(&SessionId::NONE).is_some();
-                    self.act(match is_withheld {
-                        true => LearnerAction::Withheld { session },
-                        false => LearnerAction::MovedAway { session },
-                    });
+                for session in moved {
+                    self.act(LearnerAction::MovedAway { session });
                 }
                 let mut reply = QuorumPacket::new(PacketType::PING, zxid);
                 reply.authinfo = packet.authinfo;

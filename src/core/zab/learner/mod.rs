@@ -132,12 +132,6 @@ pub enum LearnerAction {
         /// The session id.
         session: SessionId,
     },
-    /// The session is alive, but the leader does not allow it to move to this server. The caller must close the
-    /// client's connection. This action is reported instead of [`LearnerAction::Revalidated`].
-    Withheld {
-        /// The session id.
-        session: SessionId,
-    },
     /// The caller must immediately call [`Learner::touches`] with the sessions that were active since its previous
     /// call.
     TouchesWanted,

@@ -887,7 +887,7 @@ impl Cluster {
             LearnerAction::Serving { .. } => self.check_learner(id),
             LearnerAction::HandoverConfirmed => panic!("no learner here asks about a handover"),
             LearnerAction::SyncDone => self.check_sync(id),
-            LearnerAction::Revalidated { .. } | LearnerAction::Withheld { .. } | LearnerAction::MovedAway { .. } => {}
+            LearnerAction::Revalidated { .. } | LearnerAction::MovedAway { .. } => {}
             LearnerAction::TouchesWanted => learner.touches(&[(SessionId(7), 1000)]),
             LearnerAction::Abandon { want_snapshot, .. } => {
                 node.want_snapshot = want_snapshot;

@@ -13,9 +13,6 @@ use crate::admin::keyed::LearnerFigures;
 use crate::server::peers::{Peers, SendQueue};
 
 /// The maximum number of learners that get their own metrics. A voter gets its metrics even when this limit is reached.
-///
-/// With `zoo.quorum.acceptUnknown`, a peer can connect under any id that it chooses. Without the limit, it could create
-/// any number of metrics.
 const LEARNERS_MAX: usize = 32;
 
 #[derive(Default)]
@@ -56,7 +53,7 @@ impl LearnerMeter {
         match rank {
             LearnerRank::Voter => true,
             LearnerRank::Observer => self.0.len() < LEARNERS_MAX,
-            LearnerRank::Stranger => false,
+            LearnerRank::Unknown => false,
         }
     }
 

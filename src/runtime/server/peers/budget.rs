@@ -11,7 +11,7 @@ use zoo_core::replica::event::LinkId;
 /// The shared limit on the bytes queued for all unknown servers. By default, the leader also keeps this many bytes of
 /// recent transactions in memory. So a server that is disconnected for exceeding the limit can usually catch up with a
 /// DIFF.
-pub(super) const STRANGERS_BYTES_MAX: usize = 64 << 20;
+pub(super) const UNKNOWN_BYTES_MAX: usize = 64 << 20;
 
 /// The size of one learner's send queue.
 pub(super) struct Queue {
@@ -23,10 +23,10 @@ pub(super) struct Queue {
 /// Returns the links to close because too many bytes are queued for sending. All observers share one budget for queued
 /// bytes, and all unknown servers share another. If a group exceeds its budget, this function picks the links with the
 /// longest queues until the remaining queues fit. It never picks a voter's link, because each voter has its own limit.
-pub(super) fn excess(mut queues: Vec<Queue>, strangers_max: usize, observers_max: usize) -> Vec<LinkId> {
+pub(super) fn excess(mut queues: Vec<Queue>, unknown_max: usize, observers_max: usize) -> Vec<LinkId> {
     queues.sort_unstable_by_key(|queue| std::cmp::Reverse(queue.bytes));
     let mut excess = Vec::new();
-    for (rank, max) in [(LearnerRank::Stranger, strangers_max), (LearnerRank::Observer, observers_max)] {
+    for (rank, max) in [(LearnerRank::Unknown, unknown_max), (LearnerRank::Observer, observers_max)] {
         let of_rank = || queues.iter().filter(|queue| queue.rank == rank);
         let mut queued: usize = of_rank().map(|queue| queue.bytes).sum();
         for queue in of_rank() {
@@ -43,10 +43,10 @@ pub(super) fn excess(mut queues: Vec<Queue>, strangers_max: usize, observers_max
 #[cfg(test)]
 mod tests {
     use super::*;
-    use LearnerRank::{Observer, Stranger, Voter};
+    use LearnerRank::{Observer, Unknown, Voter};
 
     /// Returns the ids of the links that `excess` chooses to close. The entries of `queues` belong to links 1, 2, 3 and
-    /// so on. The budget is 100 bytes for strangers and 1000 for observers.
+    /// so on. The budget is 100 bytes for unknown servers and 1000 for observers.
     fn closed(queues: &[(LearnerRank, usize)]) -> Vec<u32> {
         let queue = |(index, &(rank, bytes))| Queue { link: LinkId(index as u32 + 1), rank, bytes };
         excess(queues.iter().enumerate().map(queue).collect(), 100, 1000).into_iter().map(|link| link.0).collect()
@@ -54,15 +54,15 @@ mod tests {
 
     #[test]
     fn the_longest_queues_of_a_rank_are_closed_until_the_rest_fits() {
-        assert!(closed(&[(Stranger, 50), (Stranger, 50)]).is_empty());
-        assert_eq!(closed(&[(Stranger, 30), (Stranger, 60), (Stranger, 50), (Stranger, 40)]), [2, 3]);
+        assert!(closed(&[(Unknown, 50), (Unknown, 50)]).is_empty());
+        assert_eq!(closed(&[(Unknown, 30), (Unknown, 60), (Unknown, 50), (Unknown, 40)]), [2, 3]);
         assert_eq!(closed(&[(Observer, 400), (Observer, 500), (Observer, 101)]), [2]);
     }
 
     #[test]
     fn no_learner_is_closed_because_of_another_rank() {
-        assert!(closed(&[(Voter, 5000), (Voter, 5000), (Observer, 900), (Stranger, 90)]).is_empty());
-        assert_eq!(closed(&[(Voter, 5000), (Observer, 900), (Stranger, 101)]), [3]);
-        assert_eq!(closed(&[(Stranger, 90), (Observer, 1001), (Voter, 5000)]), [2]);
+        assert!(closed(&[(Voter, 5000), (Voter, 5000), (Observer, 900), (Unknown, 90)]).is_empty());
+        assert_eq!(closed(&[(Voter, 5000), (Observer, 900), (Unknown, 101)]), [3]);
+        assert_eq!(closed(&[(Unknown, 90), (Observer, 1001), (Voter, 5000)]), [2]);
     }
 }

@@ -253,19 +253,19 @@ impl Links {
     }
 
     /// Closes links to non-voting learners when their send queues grow too large. Servers outside the configuration
-    /// share a limit of `strangers_max` bytes. Observers share a limit of `link_bytes_max` bytes, so together they may
+    /// share a limit of `unknown_max` bytes. Observers share a limit of `link_bytes_max` bytes, so together they may
     /// queue only as much as a single link may.
-    pub(super) fn limit_queues(&self, rank: impl Fn(LinkId) -> LearnerRank, strangers_max: usize) {
-        self.limit_ending(strangers_max);
+    pub(super) fn limit_queues(&self, rank: impl Fn(LinkId) -> LearnerRank, unknown_max: usize) {
+        self.limit_ending(unknown_max);
         let observers_max = self.options.link_bytes_max;
         let queued: usize = self.links.borrow().values().map(|link| link.outbox.queue_bytes()).sum();
-        if queued <= strangers_max.min(observers_max) {
+        if queued <= unknown_max.min(observers_max) {
             return;
         }
         let queue =
             |(&link, entry): (&LinkId, &Link)| Queue { link, rank: rank(link), bytes: entry.outbox.queue_bytes() };
         let queues = self.links.borrow().iter().map(queue).collect();
-        for id in budget::excess(queues, strangers_max, observers_max) {
+        for id in budget::excess(queues, unknown_max, observers_max) {
             let peer = self.links.borrow().get(&id).map(|link| link.stream.peer());
             tracing::warn!(
                 target: "ensemble",

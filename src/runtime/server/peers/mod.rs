@@ -196,7 +196,7 @@ impl Peers {
     /// Disconnects non-voting learners whose send queues have grown too large. Call it after [`Peers::flush`], so that
     /// only data that could not be sent counts.
     pub(super) fn limit_queues(&self, rank: impl Fn(LinkId) -> LearnerRank) {
-        self.links.limit_queues(rank, budget::STRANGERS_BYTES_MAX);
+        self.links.limit_queues(rank, budget::UNKNOWN_BYTES_MAX);
     }
 }
 

@@ -498,7 +498,7 @@ fn the_election_port_survives_malformed_messages_and_floods() {
 
 #[test]
 fn a_server_outside_the_configuration_gets_votes_until_it_is_evicted() {
-    on_executor("votes-stranger", || async {
+    on_executor("votes-unknown", || async {
         let own = listen();
         let own_port = own.local_addr().port();
         let mut server = Server::start(options(1, &membership(&[(1, 1, own_port)])), vec![own]);
@@ -678,7 +678,7 @@ fn non_voting_learners_share_a_send_queue_budget() {
         server.peers.links.limit_queues(|_| LearnerRank::Voter, max);
         server.hears_nothing().await;
         let voter = links[2];
-        let rank = |link| if link == voter { LearnerRank::Voter } else { LearnerRank::Stranger };
+        let rank = |link| if link == voter { LearnerRank::Voter } else { LearnerRank::Unknown };
         server.peers.links.limit_queues(rank, max);
         assert!(
             matches!(server.next().await, Event::LinkClosed(of) if of == links[1]),

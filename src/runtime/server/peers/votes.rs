@@ -38,10 +38,9 @@ use crate::rt::socket::Stream;
 /// A legitimate peer is unlikely to be the oldest, because its handshake takes only one round trip.
 const HANDSHAKES_MAX: usize = 64;
 
-/// Maximum number of strangers: peers that are not in the configuration. At this limit, a new stranger evicts the
-/// oldest one. Strangers are accepted because a joining server must find and follow the leader before it is added to
-/// the configuration.
-const STRANGERS_MAX: usize = 16;
+/// Maximum number of unknown peers, which are not in the configuration. At this limit, a new one evicts the oldest.
+/// They are accepted because a joining server must find and follow the leader before it is added to the configuration.
+const UNKNOWN_MAX: usize = 16;
 
 /// The maximum number of votes that are processed per socket read. If a read returns more, the oldest are dropped.
 const BURST_MAX: usize = 16;
@@ -499,10 +498,10 @@ impl Votes {
         if id.0 < 0 || id.0 == i64::MAX {
             return false;
         }
-        let strangers = peers.iter().filter(|(id, _)| !self.view.is_member(**id));
-        let strangers: Vec<_> = strangers.map(|(id, peer)| (peer.came, *id)).collect();
-        if strangers.len() >= STRANGERS_MAX
-            && let Some((_, oldest)) = strangers.iter().min()
+        let unknown = peers.iter().filter(|(id, _)| !self.view.is_member(**id));
+        let unknown: Vec<_> = unknown.map(|(id, peer)| (peer.came, *id)).collect();
+        if unknown.len() >= UNKNOWN_MAX
+            && let Some((_, oldest)) = unknown.iter().min()
             && let Some(Peer { connection: Some(connection), .. }) = peers.remove(oldest)
         {
             connection.stream.shutdown();

@@ -377,7 +377,6 @@ fn complete_ensemble_configuration_is_loaded() {
     );
     assert_eq!((quorum.tuning.leader_serves, quorum.listen_on_all, quorum.db_autocreate), (true, false, true));
     assert_eq!((quorum.zab.epoch_wait_max_ms, quorum.tuning.history_len), (None, 500));
-    assert!(!quorum.tuning.accept_unknown);
 }
 
 /// The configuration of ensemble member `my_id`, with `lines` added to zoo.cfg.
@@ -408,7 +407,7 @@ fn ensemble_keys_take_effect() {
     let lines = "cnxTimeout=7\nquorumCnxnTimeoutMs=8\nelectionPortBindRetry=0\nfastleader.minNotificationInterval=9\n\
                  zookeeper.fastleader.maxNotificationInterval=10\nleaderServes=no\nquorumListenOnAllIPs=true\n\
                  leaderConnectDelayDuringRetryMs=11\nleader.maxTimeToWaitForEpoch=12\ncommitLogCount=5000\n\
-                 db.autocreate=false\nmultiAddress.enabled=true\nconnectToLearnerMasterLimit=13\nzoo.quorum.acceptUnknown=true\n";
+                 db.autocreate=false\nmultiAddress.enabled=true\nconnectToLearnerMasterLimit=13\n";
     let config = member("3", lines).load().unwrap();
     assert_eq!(notices(&config), "");
     let quorum = config.quorum.unwrap();
@@ -423,7 +422,6 @@ fn ensemble_keys_take_effect() {
     assert_eq!((quorum.tuning.leader_serves, quorum.listen_on_all, quorum.db_autocreate), (false, true, false));
     assert_eq!((quorum.zab.epoch_wait_max_ms, quorum.tuning.history_len), (Some(12), 5000));
     assert_eq!((quorum.multi_address, quorum.connect_to_learner_master_limit), (true, 13));
-    assert!(quorum.tuning.accept_unknown);
     assert_eq!(quorum.peer_type, PeerType::Observer);
 
     let alone = with("leaderServes=no\ncnxTimeout=7").load().unwrap();

@@ -214,16 +214,6 @@ impl Forwarding {
         oldest
     }
 
-    /// Called when a client reconnects to a live session, but the leader does not let this server take over the
-    /// session. Closes the connection, so that the client tries another server.
-    pub(super) fn handle_withheld(&mut self, core: &mut Core, session: SessionId) {
-        let Some(Returning { connection, .. }) = self.take_returning(session) else { return };
-        if !self.revalidating.contains_key(&session) {
-            self.waiting.forget(session);
-        }
-        core.reply(connection, ReplyKind::Close);
-    }
-
     /// Handles the leader's response to a session revalidation.
     pub(super) fn handle_revalidated(&mut self, core: &mut Core, session: SessionId, is_valid: bool) {
         let Some(Returning { connection, timeout_ms, is_checked }) = self.take_returning(session) else { return };

@@ -381,7 +381,6 @@ impl Following {
             LearnerAction::Revalidated { session, valid } => {
                 self.forwarding.handle_revalidated(cx.core, session, valid)
             }
-            LearnerAction::Withheld { session } => self.forwarding.handle_withheld(cx.core, session),
             LearnerAction::MovedAway { session } => {
                 if let Some(owner) = cx.core.pipeline().owner_here(session) {
                     clients::tell_moved(cx.core, ConnectionId::of(owner));

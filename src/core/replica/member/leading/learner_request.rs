@@ -14,7 +14,7 @@ pub(super) struct LearnerRequest {
     identities: Vec<Id<'static>>,
     /// Identifies the sender of the request, normally by the link of the learner that forwarded it. The pipeline
     /// rejects the request if a different sender owns the session. The leader can force that rejection by setting this
-    /// field to [`Owner::MOVED`] or [`Owner::BARRED`].
+    /// field to [`Owner::MOVED`].
     owner: Owner,
 }
 
@@ -26,18 +26,9 @@ impl LearnerRequest {
     /// Notes that the request's session now belongs to the server `owner`. Unless that server forwarded the request,
     /// the request will fail with "session moved", even if the session moves back in the meantime.
     pub(super) fn note_session_owner(&mut self, owner: Owner) {
-        if self.owner != owner && self.owner != Owner::BARRED {
+        if self.owner != owner {
             self.owner = Owner::MOVED;
         }
-    }
-
-    /// Marks the request so that the leader rejects it. Used when the learner was not allowed to forward it.
-    pub(super) const fn bar(&mut self) {
-        self.owner = Owner::BARRED;
-    }
-
-    pub(super) fn retain_identities(&mut self, is_trusted: impl FnMut(&Id<'static>) -> bool) {
-        self.identities.retain(is_trusted);
     }
 
     /// Converts this request to the pipeline's `Request` type.

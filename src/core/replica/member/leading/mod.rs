@@ -1,12 +1,12 @@
 //! The leader role: turns requests into transactions, proposes and logs them in parallel, and publishes them once a
 //! quorum has acknowledged them.
 
+mod duplicate_ids;
 mod keys;
 mod learner_request;
 mod links;
 mod proposals;
 mod stalled;
 mod state;
-mod strangers;
 
 pub(super) use state::Leading;

@@ -9,7 +9,7 @@ use super::learner_request::LearnerRequest;
 use super::links::{Incoming, Links};
 use super::proposals::Proposals;
 use super::stalled::{Origin, Stalled, StalledLines};
-use super::{keys, strangers};
+use super::{duplicate_ids, keys};
 use crate::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};
 use crate::latency::Milestone;
 use crate::pipeline::QuorumView;
@@ -333,7 +333,7 @@ impl Leading {
         while let Some(incoming) = self.links.take_incoming(link) {
             match incoming {
                 Incoming::Greeting(packet) => {
-                    if let Some(server) = strangers::contested(&self.zab, &self.links, cx.now(), link, &packet) {
+                    if let Some(server) = duplicate_ids::contested(&self.zab, &self.links, cx.now(), link, &packet) {
                         self.links.contest(cx.core, link, server, packet);
                         break;
                     }
@@ -352,7 +352,14 @@ impl Leading {
 
     fn accept_greeting(&mut self, cx: &Context<'_>, link: LinkId, greeting: QuorumPacket) {
         self.zab.packet(cx.now(), link, greeting, cx.history);
-        strangers::log_if_stranger(&self.zab, &self.links, link);
+        if let (Some(server), Some(peer)) = (self.zab.unknown_server(link), self.links.peer(link)) {
+            tracing::warn!(
+                target: "ensemble",
+                server = server.0, %peer,
+                "a server that is not in this leader's configuration has connected, and follows without a vote. This \
+                 is normal while the ensemble grows or shrinks; otherwise, restrict access to the quorum port"
+            );
+        }
     }
 
     /// Accepts or closes each new connection that claimed the id `server` while another connection was using it. These
@@ -360,7 +367,7 @@ impl Leading {
     /// result of that lookup.
     fn decide_contests(&mut self, cx: &mut Context<'_>, server: ServerId, addresses: &[IpAddr]) -> Step {
         while let Some((link, greeting)) = self.links.take_contested(server) {
-            if strangers::is_taken(&self.zab, &self.links, cx.now(), link, server, addresses) {
+            if duplicate_ids::is_taken(&self.zab, &self.links, cx.now(), link, server, addresses) {
                 self.close_link(cx.core, link);
                 continue;
             }
@@ -480,10 +487,7 @@ impl Leading {
                 self.finish_reconfiguration_if_saved(cx)?;
             }
             LeaderAction::Request { link, request, identities } => {
-                let mut learner = LearnerRequest::new(request, identities, link);
-                if strangers::restrict(&self.zab, cx, link, &mut learner) {
-                    self.handle_forwarded(cx, link, learner)?;
-                }
+                self.handle_forwarded(cx, link, LearnerRequest::new(request, identities, link))?;
             }
             LeaderAction::Revalidate { link, session, password: Some(password), .. }
                 if !cx.core.pipeline().is_password_of(session, &password) =>
@@ -525,9 +529,6 @@ impl Leading {
     /// If the request is accepted, the learner becomes the session's owner.
     fn revalidate(&mut self, cx: &mut Context<'_>, link: LinkId, session: SessionId, timeout_ms: i32) {
         cx.stats.count_revalidation();
-        if !strangers::can_take_session(&self.zab, cx, link, session) {
-            return self.zab.withhold(link, session);
-        }
         let (now, owner) = (cx.now(), Owner::learner(link.0));
         let reopened = cx.core.pipeline_mut().revalidate(now, session, timeout_ms, owner);
         if let Ok(previous) = reopened {
@@ -546,14 +547,9 @@ impl Leading {
 
     /// Renews the sessions that a learner reports as active, except those that have moved to another server.
     fn touch_for_learner(&mut self, cx: &mut Context<'_>, link: LinkId, touched: Vec<(SessionId, i32)>) {
-        let (now, is_stranger) = (cx.now(), strangers::is_limited(&self.zab, cx, link));
+        let now = cx.now();
         let sessions = cx.core.pipeline_mut().sessions_mut();
         for (session, timeout_ms) in touched {
-            if is_stranger && sessions.owner(session).is_none() {
-                // A stranger must not keep alive a session that no server owns. The session's client may be dead, and
-                // its locks would then never be released.
-                continue;
-            }
             if sessions.touch_for(session, timeout_ms, Owner::learner(link.0), now) == Err(SessionError::Moved) {
                 self.zab.still_elsewhere(link, session);
             }
@@ -668,7 +664,6 @@ impl Leading {
             return Ok(());
         }
         if request.op == OpCode::CLOSE_SESSION
-            && request.owner != Owner::BARRED
             && self.zab.knows_steps(link)
             && primary::defer_end(self, cx.core, request.session, Asker::Learner(request.xid.0))
         {

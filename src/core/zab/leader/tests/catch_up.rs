@@ -162,31 +162,3 @@ fn a_catching_up_learner_may_only_send_pings() {
     assert!(is_closed(&actions(&mut leader), B, "unexpected packet"));
     assert_eq!(leader.log_needed(), None);
 }
-
-/// A joining non-member must acknowledge NEWLEADER before the leader queues new proposals and commits for it. The
-/// leader needs this proof that the server reads from its connection. A successfully sent snapshot is no proof: a small
-/// one fits into the kernel's buffers even if the server reads nothing.
-#[test]
-fn a_joining_server_is_sent_nothing_between_new_leader_and_its_ack() {
-    let (mut leader, mut history) = (established(), short_history());
-    leader.options.strangers = Strangers::Joining;
-    leader.link_opened(NOW, B);
-    leader.packet(NOW, B, follower_info(9, 3), &history);
-    leader.packet(NOW, B, ack_epoch(3, zxid(3, 1)), &history);
-    actions(&mut leader);
-    leader.sent(NOW, B, &history);
-    assert_eq!(kinds(&actions(&mut leader), B), [PacketType::NEWLEADER]);
-    (1..=5).for_each(|counter| commit(&mut leader, &mut history, counter));
-    assert_eq!(leader.log_needed(), Some(zxid(4, 7)));
-
-    leader.packet(NOW, B, ack(START), &history);
-    let log = LeaderAction::SendLog { link: B, after: zxid(4, 7), through: zxid(5, 5) };
-    assert_eq!(actions(&mut leader), [log, LeaderAction::TellWhenSent { link: B }]);
-    propose(&mut leader, 6);
-    assert_eq!(kinds(&actions(&mut leader), B), [], "the log is being sent");
-    leader.sent(NOW, B, &history);
-    assert_eq!(kinds(&actions(&mut leader), B), [PacketType::PROPOSAL, PacketType::UPTODATE]);
-    assert_eq!(leader.log_needed(), None);
-    propose(&mut leader, 7);
-    assert_eq!(kinds(&actions(&mut leader), B), [PacketType::PROPOSAL], "live");
-}

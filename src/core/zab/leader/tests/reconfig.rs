@@ -462,13 +462,10 @@ fn a_second_concurrent_reconfiguration_panics() {
     reconfigure(&mut leader, "server.1=a:1:2", 2);
 }
 
-/// If a reconfiguration commits while a joining server is still synchronizing, the leader must close that server's
-/// link. Otherwise the server would later receive the reconfiguration as an ordinary committed record, and would never
-/// activate it.
+/// A server that has received NEWLEADER must also learn of a reconfiguration that commits before it acknowledges.
 #[test]
-fn a_joining_server_that_has_not_acknowledged_new_leader_connects_again_after_a_reconfiguration() {
+fn a_joining_server_that_has_not_acknowledged_new_leader_activates_a_reconfiguration() {
     let mut leader = leading();
-    leader.options.strangers = Strangers::Joining;
     let d = LinkId(4);
     leader.link_opened(NOW, d);
     feed(&mut leader, d, follower_info(9, 4));
@@ -476,9 +473,7 @@ fn a_joining_server_that_has_not_acknowledged_new_leader_connects_again_after_a_
     assert_eq!(kinds(&caused, d), [PacketType::DIFF, PacketType::NEWLEADER]);
     reconfigure(&mut leader, "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2", 1);
     let caused = all_acknowledge(&mut leader, &[A, B], 1);
-    assert!(is_closed(&caused, d, "reconfigured"), "{caused:?}");
-    assert_eq!(kinds(&caused, d), []);
-    assert_eq!(leader.phase(), LeaderPhase::Established);
+    assert_eq!(kinds(&caused, d), [PacketType::COMMITANDACTIVATE]);
 }
 
 /// Seed 489250 of the simulator: a new voter must not log more than the reconfiguration until that has committed.

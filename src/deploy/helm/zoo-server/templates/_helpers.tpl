@@ -73,7 +73,6 @@ terminationMessagePolicy: FallbackToLogsOnError
   "reconfigEnabled" true
   "standaloneEnabled" false
   "quorumListenOnAllIPs" true
-  "zoo.quorum.acceptUnknown" true
   "admin.enableServer" true
   "admin.serverPort" 8080
   "metricsProvider.className" "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider"

@@ -1,10 +1,7 @@
-"""Attacks by unauthenticated strangers on the quorum and election ports of an ensemble.
+"""Attacks by unauthenticated peers on the quorum and election ports of an ensemble.
 
-No `server.N` line names server 77. Without authentication between servers, a stranger can also use a member's id. Even
-then it must have no lasting effect.
-
-The leader closes such a stranger's connection. So `stranger_learner` of the shared cases prints `closed` and exits with
-code 1 instead of a verdict, which is correct.
+No `server.N` line names server 77. As in Apache, such a server may follow, and so read and write all data. But it must
+not count towards a quorum, use up the epochs or the memory, or keep a member out.
 """
 
 import contextlib
@@ -14,27 +11,23 @@ import time
 
 from tests.hostile.arena import OK, Members, attack, check, connect
 from tests.lib.frames import (
-    ALL,
     SILENT,
     Op,
     Reader,
     Short,
     Socket,
-    auth_body,
     buffer,
     i32,
     i64,
-    path_version,
     set_data_body,
     string,
     vector,
 )
 
-REQUEST, PROPOSAL, ACK, PING, NEWLEADER, FOLLOWERINFO, UPTODATE, SNAP, OBSERVERINFO, ACKEPOCH = 1, 2, 3, 5, 10, 11, 12, 15, 16, 18
+PROPOSAL, ACK, PING, NEWLEADER, FOLLOWERINFO, UPTODATE, SNAP, OBSERVERINFO, ACKEPOCH = 2, 3, 5, 10, 11, 12, 15, 16, 18
 PROTOCOL = 0x10000
 SNAPSHOT_END = string("BenWasHere")
 UNNAMED = 77
-SECRET = b"the secret 4711"
 PATIENCE = 1.0              # how long a stranger waits for data that it should not get
 
 
@@ -60,7 +53,6 @@ class Learner:
     def __init__(self, arena, server=UNNAMED, kind=OBSERVERINFO, epoch=0):
         _, port, _ = arena.ensemble.network.ports[arena.leader.identity]
         self.socket = Socket(arena.leader.host, port)
-        self.heard = b""
         self.pending = b""
         self.socket.send(packet(kind, epoch << 32, learner_info(server)))
 
@@ -71,7 +63,6 @@ class Learner:
             part = self.socket.sock.recv(1 << 16)
         except OSError:
             part = b""
-        self.heard += part
         self.pending += part
         return bool(part)
 
@@ -106,74 +97,13 @@ class Learner:
                     return True
         return False
 
-    def ask(self, session, op, body, identities=None):
-        self.socket.send(packet(REQUEST, -1, i64(session) + i32(0) + i32(op) + body, identities))
-
     def close(self):
         self.socket.close()
 
 
-def private(arena):
-    """The owner of /private, which nobody else may read or delete."""
-    owner = connect(arena.leader)
-    check(owner.ask(Op.AUTH, auth_body("digest", b"owner:secret"))[1] == OK, "no identity")
-    owner.create("/private", SECRET, acls=[(ALL, "auth", "")])
-    return owner
-
-
 @attack(Members)
-def tree_for_a_stranger(arena):
-    """A learner that no server.N line names asks the leader for the tree: it is not sent what only the owner may read."""
-    owner = private(arena)
-    for server in (UNNAMED, -1, (1 << 63) - 1):
-        for kind in (OBSERVERINFO, FOLLOWERINFO):
-            learner = Learner(arena, server, kind)
-            learner.join()
-            check(SECRET not in learner.heard, f"a stranger that called itself server {server} was sent the tree")
-            owner.set("/private", SECRET)
-            learner.more()
-            check(SECRET not in learner.heard, f"a stranger that called itself server {server} is sent what others write")
-            learner.close()
-    owner.end()
-
-
-def write_as_super(arena, server=UNNAMED):
-    owner = private(arena)
-    learner = Learner(arena, server)
-    if learner.join():
-        learner.ask(4711, Op.CREATE_SESSION, i32(10_000))
-        for scheme, name in (("super", ""), ("super", "super"), ("digest", "super:"), ("x509", "super")):
-            learner.ask(4711, Op.SET_DATA, set_data_body("/private", b"changed", -1), [(scheme, name)])
-            learner.ask(4711, Op.DELETE, path_version("/private", -1), [(scheme, name)])
-        learner.more()
-    owner.sync("/private")
-    err, data, _ = owner.get("/private")
-    learner.close()
-    owner.end()
-    check(err == OK and data == SECRET, f"a stranger has changed or deleted what only its owner may: {err}, {data}")
-
-
-@attack(Members)
-def super_user_from_a_stranger(arena):
-    """An unlisted learner forwards requests as the superuser: they are not executed."""
-    write_as_super(arena)
-
-
-class Growing(Members):
-    """An ensemble that servers may join before they are in its configuration."""
-
-    config = Members.config | {"reconfigEnabled": "true"}
-
-
-@attack(Growing)
-def super_user_from_a_joining_server(arena):
-    """The same with reconfigEnabled=true: joining servers may follow, but cannot claim the superuser's identity."""
-    write_as_super(arena)
-
-
-@attack(Growing)
-def joining_servers_that_do_not_read(arena):
-    """20 joining servers request the tree and do not read while 50 MB are written: the leader does not keep 20 copies."""
+def unknown_servers_that_do_not_read(arena):
+    """20 unknown servers request the tree and do not read while 50 MB are written: the leader does not keep 20 copies."""
     client = connect(arena.leader)
     client.create("/written")
 
@@ -195,13 +125,13 @@ def acknowledgements_of_a_stranger(arena):
     client = connect(arena.leader)
     client.create("/quorum")
     strangers = [Learner(arena, server, FOLLOWERINFO) for server in (UNNAMED, UNNAMED + 1)]
-    joined = [stranger for stranger in strangers if stranger.join()]
+    check(all(stranger.join() for stranger in strangers), "the leader has rejected an unknown server")
     followers = [follower.identity for follower in arena.followers]
     with arena.without_victims():
         arena.ensemble.pause(*followers)
         try:
             client.push(Op.SET_DATA, set_data_body("/quorum", b"x", -1))
-            for stranger in joined:
+            for stranger in strangers:
                 heard = stranger.read()
                 zxid = heard[1] if heard else 0
                 for ahead in range(3):
