@@ -7,6 +7,7 @@ use zoo_core::ids::Zxid;
 
 use super::bench::BenchArgs;
 use super::client_tls::TlsArgs;
+use super::log_args::LogArgs;
 use super::purge::PurgeArgs;
 use super::setting::parse_setting;
 use super::shell::ShellArgs;
@@ -32,10 +33,6 @@ Exit codes:
   3  the data folder cannot be used; for `status`, no quorum or no response
   4  the admin port cannot be opened";
 
-/// By default only problems are logged, plus startup and shutdown. An ensemble member also logs each new leader and the
-/// reason for each election.
-const LOG_LEVEL_DEFAULT: &str = "warn,server=info,ensemble=info,import=info";
-
 /// A coordination server that every ZooKeeper client can use unchanged.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "zoo-server", version, after_help = AFTER_HELP, max_term_width = 120)]
@@ -46,40 +43,6 @@ pub(super) struct Cli {
     /// The subcommand; `run` by default.
     #[command(subcommand)]
     pub(super) command: Option<Command>,
-}
-
-/// Logging options. Logs go to standard error.
-#[derive(Args, Clone, Debug)]
-pub(super) struct LogArgs {
-    /// Log level: off, error, warn, info, debug or trace; or per target, as in `warn,storage=debug`. The targets are
-    /// server, ensemble, storage, import, client and http.
-    #[arg(
-        long,
-        global = true,
-        value_name = "LEVEL",
-        default_value = LOG_LEVEL_DEFAULT,
-        help_heading = "Logging (to standard error)"
-    )]
-    pub(super) log_level: String,
-
-    /// Format of log lines.
-    #[arg(
-        long,
-        global = true,
-        value_name = "FORMAT",
-        default_value = "text",
-        help_heading = "Logging (to standard error)"
-    )]
-    pub(super) log_format: LogFormat,
-}
-
-/// Format of log lines.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum LogFormat {
-    /// Human-readable text.
-    Text,
-    /// One JSON object per line.
-    Json,
 }
 
 #[derive(Clone, Debug, Subcommand)]
@@ -382,6 +345,7 @@ mod tests {
     use clap::CommandFactory;
 
     use super::*;
+    use crate::cli::log_args::{LOG_LEVEL_DEFAULT, LogFormat};
     use crate::config::Source;
 
     fn run_args(line: &str) -> RunArgs {

@@ -20,7 +20,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use zoo_runtime::admin::iso_time;
 use zoo_runtime::rt::clock;
 
-use super::args::{LogArgs, LogFormat};
+use super::log_args::{LogArgs, LogFormat};
 use super::log_limit::LogLimit;
 
 /// Maximum size of buffered output.

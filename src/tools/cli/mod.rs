@@ -11,6 +11,7 @@ mod failure;
 mod folder;
 mod generate;
 mod log;
+mod log_args;
 mod log_limit;
 mod logging;
 mod machine;
