@@ -14,7 +14,7 @@ use super::acl::{self, Verdicts};
 use super::auth::{self, client_infos};
 use crate::ids::{SessionId, Zxid};
 use crate::tree::{AclEntry, View, Znode};
-use crate::watch::{WatchKind, WatchTable, Watcher, WatcherType};
+use crate::watch::{OneShot, WatchKind, WatchTable, Watcher, WatcherType, WithheldWatch};
 use crate::wire::acl::{Id, Perms};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::header::{ReplyHeader, Xid};
@@ -155,6 +155,26 @@ pub fn answer(
     err
 }
 
+/// Appends the missed events that `setWatches` withheld, as far as the client may now read their znodes. Call this
+/// after the client has gained an identity.
+pub fn send_withheld(
+    view: &View,
+    options: &auth::Options,
+    watches: &mut WatchTable,
+    asker: &Asker<'_>,
+    out: &mut Vec<u8>,
+) {
+    let withheld = watches.withheld().take(asker.watcher);
+    let mut answer = Answer { view, options, watches, asker, verdicts: Verdicts::default() };
+    for WithheldWatch { path, list, seen } in withheld {
+        if let Some(event) = answer.restore(&path, list, seen) {
+            let kind = if list == OneShot::Child { WatcherType::Children } else { WatcherType::Data };
+            answer.watches.remove(&path, kind, asker.watcher);
+            put_event_frame(out, event, &path, NO_ZXID);
+        }
+    }
+}
+
 /// The size limit for the reply to a `multiRead`. It is checked before each operation, and the request is rejected if
 /// the reply is already larger. Without a limit, a 1 MB request could read a large znode 60,000 times while the other
 /// clients of the shard wait.
@@ -274,7 +294,10 @@ impl<'a> Answer<'a> {
                 } else {
                     self.watches.remove(path, kind, watcher)
                 };
-                if !found {
+                // A change consumes a one-shot watch even if the client gets no event. The true answer would therefore
+                // tell the client that a znode has changed which it may not read.
+                let is_persistent = matches!(kind, WatcherType::Persistent | WatcherType::PersistentRecursive);
+                if !found && (is_persistent || !self.is_hidden(self.find(path))) {
                     return Err(ErrorCode::NO_WATCHER.into());
                 }
             }
@@ -372,25 +395,13 @@ impl<'a> Answer<'a> {
     #[inline(never)]
     fn set_watches(&mut self, op: OpCode, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
         let request = SetWatchesRequest::decode(op, body)?;
-        let seen = request.relative_zxid;
-        let mut tell = |event, path: &str| put_event_frame(out, event, path, NO_ZXID);
-        for path in &request.data {
-            match self.find(path) {
-                None => tell(EventType::NodeDeleted, path),
-                Some(znode) if znode.persisted().mzxid <= seen && self.watch(path, WatchKind::Data).is_ok() => {}
-                Some(_) => tell(EventType::NodeDataChanged, path),
-            }
-        }
-        for path in &request.exist {
-            if self.find(path).is_some() || self.watch(path, WatchKind::Data).is_err() {
-                tell(EventType::NodeCreated, path);
-            }
-        }
-        for path in &request.child {
-            match self.find(path) {
-                None => tell(EventType::NodeDeleted, path),
-                Some(znode) if znode.persisted().pzxid <= seen && self.watch(path, WatchKind::Child).is_ok() => {}
-                Some(_) => tell(EventType::NodeChildrenChanged, path),
+        let lists =
+            [(&request.data, OneShot::Data), (&request.exist, OneShot::Exist), (&request.child, OneShot::Child)];
+        for (paths, list) in lists {
+            for path in paths {
+                if let Some(event) = self.restore(path, list, request.relative_zxid) {
+                    put_event_frame(out, event, path, NO_ZXID);
+                }
             }
         }
         let persistent = request.persistent.iter().map(|path| (path, WatchKind::Persistent));
@@ -398,6 +409,37 @@ impl<'a> Answer<'a> {
         // If one watch is rejected, still set all the others, and then return the first error.
         let left = persistent.chain(recursive).map(|(path, kind)| self.watch(path, kind));
         Ok(left.fold(Ok(()), Result::and)?)
+    }
+
+    /// Sets a one-shot watch again, or returns the event that the client has missed since the transaction `seen`.
+    ///
+    /// If the client may not read the znode, nothing that it can observe depends on the znode's state (CVE-2026-59739).
+    /// The watch is set, and the comparison waits for [`send_withheld`].
+    fn restore(&mut self, path: &str, list: OneShot, seen: Zxid) -> Option<EventType> {
+        let (kind, event) = match list {
+            OneShot::Data => (WatchKind::Data, EventType::NodeDataChanged),
+            OneShot::Exist => (WatchKind::Data, EventType::NodeCreated),
+            OneShot::Child => (WatchKind::Child, EventType::NodeChildrenChanged),
+        };
+        let znode = self.find(path);
+        if self.is_hidden(znode) {
+            // A rejected watch must not fire here. It fires after the login, if it is rejected again.
+            let _ = self.watch(path, kind);
+            self.watches.withheld().add(self.asker.watcher, path, list, seen);
+            return None;
+        }
+        let is_missed = match (list, znode) {
+            (OneShot::Exist, _) => znode.is_some(),
+            (_, None) => return Some(EventType::NodeDeleted),
+            (OneShot::Data, Some(znode)) => znode.persisted().mzxid > seen,
+            (OneShot::Child, Some(znode)) => znode.persisted().pzxid > seen,
+        };
+        (is_missed || self.watch(path, kind).is_err()).then_some(event)
+    }
+
+    /// Whether the znode exists and the client may not read it.
+    fn is_hidden(&self, znode: Option<&Znode>) -> bool {
+        znode.is_some_and(|znode| self.may(znode, Perms::READ).is_err())
     }
 
     /// Looks up a znode. Like Apache, it treats the empty path as the root.

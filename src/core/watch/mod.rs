@@ -30,6 +30,7 @@ mod prefixes;
 mod slot;
 mod small_vec;
 mod watchers;
+mod withheld;
 
 use std::collections::BTreeMap;
 use std::iter;
@@ -40,6 +41,7 @@ use self::paths::{IndexEntry, Paths};
 use self::slot::PathSlot;
 use self::small_vec::SmallVec32;
 use self::watchers::Watchers;
+pub use self::withheld::{OneShot, Withheld, WithheldWatch};
 use crate::wire::watch_event::EventType;
 
 /// A connection, identified by a slot number that the server assigns. A closed connection must be
@@ -202,6 +204,7 @@ pub struct WatchTable {
     long_bytes_of: BTreeMap<Watcher, usize>,
     /// Scratch list of the watchers to notify. Empty between calls.
     hearing: Vec<u32>,
+    withheld: Withheld,
 }
 
 /// The paths that one watcher watches.
@@ -255,7 +258,13 @@ impl WatchTable {
             long_bytes: 0,
             long_bytes_of: BTreeMap::new(),
             hearing: Vec::new(),
+            withheld: Withheld::default(),
         }
+    }
+
+    /// The restored watches whose missed events wait for a login.
+    pub const fn withheld(&mut self) -> &mut Withheld {
+        &mut self.withheld
     }
 
     /// Sets a watch. Setting it again has no effect. Returns false and sets nothing if the watch would exceed a memory
@@ -400,6 +409,7 @@ impl WatchTable {
     /// Removes about `max` watches of a closed connection. A connection may have hundreds of thousands, so the caller
     /// spreads their removal over several calls. Returns true when none remain.
     pub fn drop_some(&mut self, watcher: Watcher, max: usize) -> bool {
+        self.withheld.take(watcher);
         let Some(left) = self.left.get_mut(watcher.0 as usize) else { return true };
         let kept = left.slots.as_slice().len().saturating_sub(max);
         for slot in left.slots.take_behind(kept).as_slice().iter().copied().map(PathSlot) {
@@ -426,7 +436,10 @@ impl WatchTable {
 
     /// The approximate memory that all watches use, in bytes.
     pub fn bytes(&self) -> usize {
-        self.paths.text_bytes() + self.paths.len() * PATH_OVERHEAD_BYTES + self.len() * WATCH_BYTES
+        self.paths.text_bytes()
+            + self.paths.len() * PATH_OVERHEAD_BYTES
+            + self.len() * WATCH_BYTES
+            + self.withheld.bytes()
     }
 
     /// Estimates the memory that one watcher's watches use. Each watched path counts in full, even if other watchers

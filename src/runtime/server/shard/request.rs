@@ -268,10 +268,8 @@ impl State {
         connection.stats.received += 1;
         self.stats.packets_received += 1;
         let body = reader.rest();
-        match header.op {
-            OpCode::AUTH => return self.authenticate(options, slot, header, body),
-            OpCode::SASL => return self.sasl(options, slot, header, body),
-            _ => {}
+        if matches!(header.op, OpCode::AUTH | OpCode::SASL) {
+            return self.log_in(options, slot, header, body);
         }
         if !options.enforced_schemes.is_empty()
             && !connection.identities.iter().any(|id| options.enforced_schemes.contains(id.scheme.as_ref()))
@@ -374,6 +372,25 @@ impl State {
             after_read,
             handed: now,
         }));
+    }
+
+    /// Handles an `auth` or SASL request, and then sends the missed events that the client may now see.
+    #[cold]
+    fn log_in(&mut self, options: &ShardOptions, slot: u32, header: RequestHeader, body: &[u8]) -> Flow {
+        let flow = match header.op {
+            OpCode::AUTH => self.authenticate(options, slot, header, body),
+            _ => self.sasl(options, slot, header, body),
+        };
+        if let (Flow::Read, Some(connection)) = (flow, self.connections.get_mut(slot)) {
+            let asker = read::Asker {
+                watcher: Self::watcher(slot),
+                session: connection.session,
+                identities: &connection.identities,
+            };
+            read::send_withheld(&self.version, &options.auth, &mut self.watches, &asker, &mut connection.out);
+            Self::mark_dirty(connection, &mut self.dirty);
+        }
+        flow
     }
 
     /// Handles an `auth` request. On success, adds the client's identity to the connection. On failure, responds with

@@ -1,0 +1,67 @@
+//! Restored watches that are not yet checked for missed events, because their client may not read the znode.
+//!
+//! A reconnecting client may restore its watches before its login is complete. For example, the Rust crate
+//! `zookeeper-client` does not wait for the end of a SASL exchange. Such a client gets its missed events after the
+//! login.
+
+use std::collections::BTreeMap;
+
+use super::Watcher;
+use crate::ids::Zxid;
+
+/// Maximum memory of one watcher's withheld watches. Each login checks them all again, so this also bounds its time.
+const WATCHER_BYTES_MAX: usize = 128 << 10;
+
+/// The list of a `setWatches` request that names a one-shot watch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum OneShot {
+    /// The client has seen the znode's data.
+    Data,
+    /// The client has seen that the znode does not exist.
+    Exist,
+    /// The client has seen the znode's children.
+    Child,
+}
+
+/// A one-shot watch that may have missed an event.
+#[derive(Clone, Debug)]
+pub struct WithheldWatch {
+    /// The watched path.
+    pub path: Box<str>,
+    /// What the client has seen.
+    pub list: OneShot,
+    /// The last transaction that the client has seen.
+    pub seen: Zxid,
+}
+
+/// The withheld watches of all watchers of a table.
+#[derive(Clone, Debug, Default)]
+pub struct Withheld {
+    /// Each watcher's watches and their memory.
+    by_watcher: BTreeMap<Watcher, (Vec<WithheldWatch>, usize)>,
+    bytes: usize,
+}
+
+impl Withheld {
+    /// Remembers a watch, unless `watcher` has too many.
+    pub fn add(&mut self, watcher: Watcher, path: &str, list: OneShot, seen: Zxid) {
+        let (watches, held) = self.by_watcher.entry(watcher).or_default();
+        let bytes = size_of::<WithheldWatch>() + path.len();
+        if *held + bytes <= WATCHER_BYTES_MAX {
+            watches.push(WithheldWatch { path: path.into(), list, seen });
+            *held += bytes;
+            self.bytes += bytes;
+        }
+    }
+
+    /// Removes and returns the watches of `watcher`.
+    pub fn take(&mut self, watcher: Watcher) -> Vec<WithheldWatch> {
+        let (watches, held) = self.by_watcher.remove(&watcher).unwrap_or_default();
+        self.bytes -= held;
+        watches
+    }
+
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
