@@ -56,7 +56,7 @@ impl Reads {
             self.out.clear();
         }
         let before = self.out.len();
-        let asker = Asker { watcher: Watcher(1), session: SessionId(1), identities: &[] };
+        let asker = Asker { watcher: Watcher(1), session: SessionId(1), identities: &[], list_bytes_max: usize::MAX };
         let (watches, out) = (&mut self.watches, &mut self.out);
         let err = answer(&self.version, &self.options, watches, &asker, header.xid, header.op, reader.rest(), out);
         assert_eq!(err, ErrorCode::OK, "a request was refused");

@@ -17,7 +17,7 @@ import traceback
 from tests.faults import common
 # Importing these modules registers their cases, in this order.
 from tests.faults import disk_full, failed_disk, lost_files, memory, bad_input, slow_readers, surroundings, ending, idle, denials  # noqa: F401
-from tests.faults import access  # noqa: F401
+from tests.faults import access, host, listings  # noqa: F401
 
 
 def main():

@@ -3,6 +3,8 @@
     --user N                 as this user and group, without supplementary groups
     --limit NAME SOFT HARD   a limit, as `--limit NOFILE 1024 4096`
     --group FOLDER           in this control group
+    --mount KIND OPTIONS DIR with this file system mounted, in a mount namespace of its own
+    --write FILE TEXT        after writing this file, for example into such a mount
     --refuse CALL ERROR      make a system call fail, as containers do: `--refuse io_uring_setup EPERM`. The error
                              KILL ends the process. `CALL:N` applies only if the first argument is N.
     --only CALL,CALL...      end the process for any other system call, as systemd's SystemCallFilter does
@@ -40,6 +42,14 @@ def refuse(calls):
     install_filter(ALLOW, [(call, KILL if error == "KILL" else ERRNO | getattr(errno, error)) for call, error in calls])
 
 
+def mount(kind, options, folder):
+    libc = ctypes.CDLL(None, use_errno=True)
+    clone_newns, ms_rec_private = 0x20000, ctypes.c_ulong(0x44000)
+    if (libc.unshare(clone_newns) or libc.mount(None, b"/", None, ms_rec_private, None)
+            or libc.mount(b"none", folder.encode(), kind.encode(), ctypes.c_ulong(0), options.encode())):
+        raise OSError(ctypes.get_errno(), f"mount {folder}")
+
+
 def main():
     arguments = sys.argv[1:]
     user, refused, only = None, [], None
@@ -49,6 +59,12 @@ def main():
         elif option == "--limit":
             name, soft, hard = arguments.pop(0), int(arguments.pop(0)), int(arguments.pop(0))
             resource.setrlimit(getattr(resource, f"RLIMIT_{name}"), (soft, hard))
+        elif option == "--mount":
+            mount(arguments.pop(0), arguments.pop(0), arguments.pop(0))
+        elif option == "--write":
+            os.makedirs(os.path.dirname(path := arguments.pop(0)), exist_ok=True)
+            with open(path, "w") as file:
+                file.write(arguments.pop(0))
         elif option == "--group":
             with open(os.path.join(arguments.pop(0), "cgroup.procs"), "w") as file:
                 file.write(str(os.getpid()))

@@ -12,14 +12,16 @@ CONFIG = {"tickTime": 200, "maxSessionTimeout": SESSION_MS, "preAllocSize": 16 <
 
 
 @contextlib.contextmanager
-def group(limit):
-    """Creates a control group with this limit, and an unlimited child group for the processes."""
-    if os.path.isdir("/sys/fs/cgroup/memory"):
-        root, name = "/sys/fs/cgroup/memory", "memory.limit_in_bytes"
+def group(limit, controller="memory"):
+    """Creates a control group with this limit, and an unlimited child group for the processes. A limit for the
+    controller "cpu" is in microseconds per 100 ms."""
+    names = {"memory": ("memory.limit_in_bytes", "memory.max"), "cpu": ("cpu.cfs_quota_us", "cpu.max")}[controller]
+    if os.path.isdir(f"/sys/fs/cgroup/{controller}"):
+        root, name = f"/sys/fs/cgroup/{controller}", names[0]
     elif os.path.exists("/sys/fs/cgroup/cgroup.controllers"):
-        root, name = "/sys/fs/cgroup", "memory.max"
+        root, name = "/sys/fs/cgroup", names[1]
     else:
-        raise Skip("there are no control groups for memory")
+        raise Skip(f"there are no control groups for {controller}")
     outer = os.path.join(root, f"zoo-test-{os.getpid()}")
     inner = os.path.join(outer, "inner")
     try:

@@ -263,8 +263,12 @@ impl Shard {
 
     fn answer_read(&mut self, slot: u32, header: RequestHeader, body: &[u8]) {
         let connection = self.connections.get_mut(&slot).expect("the connection being answered exists");
-        let asker =
-            read::Asker { watcher: Watcher(slot), session: connection.session, identities: &connection.identities };
+        let asker = read::Asker {
+            watcher: Watcher(slot),
+            session: connection.session,
+            identities: &connection.identities,
+            list_bytes_max: usize::MAX,
+        };
         let (watches, out) = (&mut self.watches, &mut connection.out);
         read::answer(&self.version, &self.options, watches, &asker, header.xid, header.op, body, out);
     }

@@ -37,6 +37,8 @@ pub struct Asker<'a> {
     pub session: SessionId,
     /// The client's identities, in the order that [`auth::add_identity`] maintains.
     pub identities: &'a [Id<'static>],
+    /// The size limit for a list of children or ephemerals. A request for a longer list fails with `SYSTEMERROR`.
+    pub list_bytes_max: usize,
 }
 
 /// Whether this operation is a read, which [`answer`] handles. Two other operations, `auth` and `sasl`, are handled by
@@ -276,7 +278,7 @@ impl<'a> Answer<'a> {
                 let trimmed = prefix.trim_matches(|c| c <= ' ');
                 let all = matches!(trimmed, "" | "/");
                 let paths = self.view.ephemerals(self.asker.session).filter(|path| all || path.starts_with(&*prefix));
-                put_counted(out, paths);
+                self.put_list(out, |list| paths.for_each(|path| list.push(path)))?;
             }
             OpCode::MULTI_READ => self.multi_read(body, out)?,
             OpCode::ADD_WATCH => {
@@ -340,10 +342,20 @@ impl<'a> Answer<'a> {
     fn get_children(&mut self, request: &PathWatchRequest<'_>, out: &mut Vec<u8>) -> Result<&'a Znode, ErrorCode> {
         let znode = self.find(&request.path).ok_or(ErrorCode::NO_NODE)?;
         self.may(znode, Perms::READ)?;
+        self.put_list(out, |list| znode.visit_children(|name| list.push(name)))?;
         self.leave(request, WatchKind::Child)?;
-        out.put_len(znode.num_children());
-        znode.visit_children(|name| out.put_ustring(name));
         Ok(znode)
+    }
+
+    /// Appends the strings that `fill` provides, as a vector. After an error, the caller must discard the output.
+    fn put_list(&self, out: &mut Vec<u8>, fill: impl FnOnce(&mut List<'_>)) -> Result<(), ErrorCode> {
+        let at = out.len();
+        out.put_i32(0);
+        let mut list = List { out, count: 0, end: at.saturating_add(self.asker.list_bytes_max) };
+        fill(&mut list);
+        let List { count, end, .. } = list;
+        out[at..at + 4].copy_from_slice(&count.to_be_bytes());
+        if out.len() <= end { Ok(()) } else { Err(ErrorCode::SYSTEM_ERROR) }
     }
 
     /// Answers a `multiRead`. Each read gets its own result or error. As in Apache, watch flags are ignored.
@@ -374,6 +386,9 @@ impl<'a> Answer<'a> {
                     return Err(Refused::Midway);
                 }
             };
+            if result == Err(ErrorCode::SYSTEM_ERROR) {
+                return Err(ErrorCode::SYSTEM_ERROR.into());
+            }
             if let Err(err) = result {
                 out.truncate(start);
                 MultiResult::Error(err).encode(out);
@@ -473,14 +488,19 @@ fn decode_path_kind<'b>(body: &mut Reader<'b>) -> Result<PathKindRequest<'b>, De
     Ok(PathKindRequest { path: body.ustring_opt()?.unwrap_or(Cow::Borrowed("\0")), kind: body.i32()? })
 }
 
-/// Appends a vector of strings whose count is not known in advance.
-fn put_counted<'s>(out: &mut Vec<u8>, strings: impl Iterator<Item = &'s str>) {
-    let at = out.len();
-    out.put_i32(0);
-    let mut count = 0_i32;
-    for string in strings {
-        out.put_ustring(string);
-        count += 1;
+/// A vector of strings in a reply. It stops growing once the output is longer than `end`.
+struct List<'o> {
+    out: &'o mut Vec<u8>,
+    count: i32,
+    end: usize,
+}
+
+impl List<'_> {
+    #[inline]
+    fn push(&mut self, string: &str) {
+        if self.out.len() <= self.end {
+            self.out.put_ustring(string);
+            self.count += 1;
+        }
     }
-    out[at..at + 4].copy_from_slice(&count.to_be_bytes());
 }

@@ -162,6 +162,8 @@ pub enum Question {
     Sessions,
     /// A list of all watches.
     Watches,
+    /// The numbers of watches, watched paths and watching sessions.
+    WatchCounts,
     /// Reset the counters and latencies. The answer carries their values from before the reset.
     ResetStats,
     /// Reset the counters of each connection.

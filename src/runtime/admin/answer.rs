@@ -10,6 +10,7 @@ use std::fmt::{Display, Write};
 
 use zoo_core::ids::SessionId;
 use zoo_core::latency::{Histogram, Stage};
+use zoo_core::watch::WatchSummary;
 use zoo_core::wire::op::OpCode;
 
 use super::catalog::{self, Metric, Value};
@@ -28,7 +29,7 @@ pub struct Needs {
     pub connections: bool,
     /// Whether the command uses `Status::sessions`.
     pub sessions: bool,
-    /// Whether the command uses `Status::watches`.
+    /// Whether the command uses `Status::watches` or `Status::watch_summary`.
     pub watches: bool,
     /// Whether the command uses `Status::monitor`.
     pub monitor: bool,
@@ -67,6 +68,11 @@ pub fn needs(command: FourLetterCommand) -> Needs {
 /// The response to a command that is not whitelisted. The connection is closed afterwards.
 pub fn answer_not_allowed(command: FourLetterCommand) -> String {
     format!("{} is not executed because it is not in the whitelist.\n", command.name())
+}
+
+/// The response to a command whose output exceeds the memory limit for listings.
+pub fn answer_too_large(command: FourLetterCommand) -> String {
+    format!("{} is not executed because the response would not fit in memory.\n", command.name())
 }
 
 /// Returns the response to a four-letter command while the server is not serving requests. `gtmk` and `stmk` still work
@@ -131,9 +137,8 @@ pub fn answer(command: FourLetterCommand, status: &Status) -> String {
             out.push('\n');
         }
         FourLetterCommand::Wchs => {
-            let paths = by_path(&status.watches).len();
-            let watches: usize = status.watches.values().map(BTreeSet::len).sum();
-            put(out, format_args!("{} connections watching {paths} paths\n", status.watches.len()));
+            let WatchSummary { watchers, paths, watches } = status.watch_summary;
+            put(out, format_args!("{watchers} connections watching {paths} paths\n"));
             put(out, format_args!("Total watches:{watches}\n"));
         }
     }

@@ -30,7 +30,7 @@ pub mod srvr;
 pub mod status;
 pub mod version;
 
-pub use answer::{answer, answer_not_allowed, answer_not_serving, needs};
+pub use answer::{answer, answer_not_allowed, answer_not_serving, answer_too_large, needs};
 pub use four_letter::{FourLetterCommand, Whitelist};
 pub use java::iso_time;
 pub use status::Status;

@@ -234,9 +234,9 @@ pub fn voting_view(status: &Status, listen: Option<&HostPort>) -> Fields {
 /// The response to the `watch_summary` admin command.
 pub fn watch_summary(status: &Status) -> Fields {
     fields![
-        "num_connections" => status.watches.len(),
-        "num_paths" => by_path(&status.watches).len(),
-        "num_total_watches" => status.watches.values().map(BTreeSet::len).sum::<usize>(),
+        "num_connections" => status.watch_summary.watchers,
+        "num_paths" => status.watch_summary.paths,
+        "num_total_watches" => status.watch_summary.watches,
     ]
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use zoo_core::ids::{ServerId, SessionId, Zxid};
 use zoo_core::latency::{Operations, Stages};
 use zoo_core::time::WallTime;
+use zoo_core::watch::WatchSummary;
 use zoo_core::wire::op::OpCode;
 
 use super::figures::{Figures, Tally};
@@ -28,9 +29,11 @@ pub struct Status {
     pub connections: Vec<ConnectionStatus>,
     /// The sessions and their ephemeral znodes, for `dump`.
     pub sessions: SessionStatus,
-    /// The data watches of each session, for `wchc`, `wchp` and `wchs`. They include the watches set by getData and
+    /// The data watches of each session, for `wchc` and `wchp`. They include the watches set by getData and
     /// exists, as well as persistent and recursive watches. Child watches are excluded.
     pub watches: BTreeMap<SessionId, BTreeSet<String>>,
+    /// The totals of the data watches, for `wchs`.
+    pub watch_summary: WatchSummary,
     /// The metrics for `mntr`.
     pub monitor: MonitorStatus,
     /// `srvr`, `stat`, `mntr`, `dump`: additional status of an ensemble member. `None` for a standalone server.

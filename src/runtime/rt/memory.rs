@@ -3,10 +3,15 @@
 //! Limits come from the machine, from each control group (version 1 or 2) that contains the process, and from the
 //! process itself (`ulimit -v` and `ulimit -d`). The lowest limit applies. A server that exceeds it is killed by the
 //! kernel, or exits because an allocation fails.
+//!
+//! Files on tmpfs count towards the limits of the machine and the control groups, although no process has them mapped.
 
 use std::fs;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use super::cgroup;
 use super::limits::{self, Limit};
 
 /// A limit above this value counts as unlimited. cgroup v1 reports "no limit" as a very large number.
@@ -42,44 +47,119 @@ pub struct Memory {
     groups: Vec<PathBuf>,
     address_space: u64,
     data: u64,
+    /// The server's folders that are on tmpfs.
+    folders: Vec<PathBuf>,
 }
 
 impl Memory {
-    /// Finds the limits of this process. Returns `None` if `/proc` is missing.
-    pub fn find() -> Option<Self> {
-        let read = |path| fs::read_to_string(path).ok();
-        let machine = kib_field(&read("/proc/meminfo")?, "MemTotal:")?;
-        let groups = read("/proc/self/cgroup").zip(read("/proc/self/mountinfo"));
-        let files = groups.map_or_else(Vec::new, |(groups, mounts)| limit_files(&groups, &mounts));
-        // Read the `memory.stat` files only here, not on every call of `usage`. Each read makes the kernel compute
+    /// Finds the limits of this process.
+    pub fn find() -> Self {
+        let folders = cgroup::folders("memory");
+        // Read the `memory.stat` file only here, not on every call of `usage`. Each read makes the kernel compute
         // costly statistics.
-        let (summaries, groups): (Vec<_>, Vec<_>) = files.into_iter().partition(|file| file.ends_with(SUMMARY));
-        let machine = summaries.iter().filter_map(|file| read_limit(file)).fold(machine, u64::min);
+        let summary = folders.first().and_then(|own| read_limit(&own.join(SUMMARY)));
+        let machine = pages_to_bytes(sysconf(libc::_SC_PHYS_PAGES)).into_iter().chain(summary).fold(NO_LIMIT, u64::min);
+        // Ignore `memory.high`, because exceeding it only slows the process down.
+        let files =
+            folders.iter().flat_map(|folder| ["memory.max", "memory.limit_in_bytes"].map(|name| folder.join(name)));
         let soft = |limit: std::io::Result<Limit>| limit.map_or(u64::MAX, |limit| limit.soft);
         let (address_space, data) = (soft(limits::address_space()), soft(limits::data()));
-        Some(Self { machine, groups, address_space, data })
+        Self { machine, groups: files.filter(|file| file.exists()).collect(), address_space, data, folders: Vec::new() }
+    }
+
+    /// Counts the files in `folders` as used memory, if they are on tmpfs.
+    #[must_use]
+    pub fn with_folders(mut self, folders: [&Path; 2]) -> Self {
+        self.folders = folders.into_iter().filter(|folder| is_in_memory(folder)).map(Path::to_owned).collect();
+        self.folders.dedup();
+        self
     }
 
     /// Reports how close the process is to running out of memory. Resident memory, address space and data memory (heap
     /// plus stacks) each have their own limit. The result describes whichever of the three has the fewest bytes left.
     /// Each call reads a few small files.
-    pub fn usage(&self) -> Option<Usage> {
-        let [all, resident, shared, _, _, data] = sizes()?;
-        let group = self.groups.iter().filter_map(|file| read_limit(file)).min().unwrap_or(u64::MAX);
-        let own = resident.saturating_sub(shared);
-        let kinds = [
-            Usage { used: own, most: self.machine.min(group) },
+    pub fn usage(&self) -> Usage {
+        let [resident, others @ ..] = self.kinds();
+        others.into_iter().fold(resident, |least, kind| if kind.left() < least.left() { kind } else { least })
+    }
+
+    /// The usage of the memory that files on tmpfs take.
+    pub(super) fn resident_usage(&self) -> Usage {
+        self.kinds()[0]
+    }
+
+    fn kinds(&self) -> [Usage; 3] {
+        let (own, all, data) = match sizes() {
+            Some([all, resident, shared, _, _, data]) => (resident.saturating_sub(shared), all, data),
+            None => self.estimated_sizes(),
+        };
+        let files: u64 = self.folders.iter().map(|folder| allocated_bytes(folder)).sum();
+        [
+            Usage { used: own + files, most: self.resident_max() },
             Usage { used: all, most: self.address_space },
             Usage { used: data, most: self.data },
-        ];
-        kinds.into_iter().filter(|kind| kind.most < NO_LIMIT).min_by_key(Usage::left)
+        ]
+    }
+
+    /// Estimates the resident memory, the address space and the data memory without /proc.
+    fn estimated_sizes(&self) -> (u64, u64, u64) {
+        // SAFETY: an all-zero struct is valid, and the call writes at most its size.
+        let peak_kib = unsafe {
+            let mut usage: libc::rusage = std::mem::zeroed();
+            libc::getrusage(libc::RUSAGE_SELF, &raw mut usage);
+            usage.ru_maxrss
+        };
+        // Both figures are upper bounds: the peak never falls, and the heap has pages that were never touched.
+        let peak = peak_kib.unsigned_abs() << 10;
+        let heap = heap_bytes().unwrap_or(peak);
+        // The allocator's arenas may reserve a quarter of the address space (see `process::limit_arenas`).
+        (peak.min(heap), heap + self.address_space / 4, heap)
+    }
+
+    fn resident_max(&self) -> u64 {
+        self.groups.iter().filter_map(|file| read_limit(file)).fold(self.machine, u64::min)
     }
 
     /// The lowest memory limit of the process, in bytes.
     pub fn most(&self) -> u64 {
-        let groups = self.groups.iter().filter_map(|file| read_limit(file));
-        groups.chain([self.machine, self.address_space, self.data]).min().unwrap_or(self.machine)
+        self.resident_max().min(self.address_space).min(self.data)
     }
+}
+
+/// The memory that the allocator has obtained from the kernel, if the C library reports it.
+fn heap_bytes() -> Option<u64> {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: the call takes no pointers and does its own locking.
+    return Some(unsafe { libc::mallinfo2() }).map(|heap| (heap.arena + heap.hblkhd) as u64);
+    #[cfg(not(target_env = "gnu"))]
+    None
+}
+
+/// Whether `folder` is on a file system that keeps its files in memory: tmpfs or ramfs.
+pub(super) fn is_in_memory(folder: &Path) -> bool {
+    const RAMFS_MAGIC: libc::c_long = 0x8584_58f6;
+    let Ok(folder) = fs::File::open(folder) else { return false };
+    // SAFETY: an all-zero struct is valid, the call writes at most its size, and the descriptor is open.
+    unsafe {
+        let mut found: libc::statfs = std::mem::zeroed();
+        libc::fstatfs(folder.as_raw_fd(), &raw mut found) == 0
+            && matches!(found.f_type, libc::TMPFS_MAGIC | RAMFS_MAGIC)
+    }
+}
+
+/// The space that the files in `folder` occupy, including preallocated blocks.
+fn allocated_bytes(folder: &Path) -> u64 {
+    let files = fs::read_dir(folder).into_iter().flatten().flatten();
+    files.filter_map(|file| file.metadata().ok()).map(|file| file.blocks() * 512).sum()
+}
+
+fn sysconf(name: libc::c_int) -> Option<u64> {
+    // SAFETY: `sysconf` takes no pointers.
+    u64::try_from(unsafe { libc::sysconf(name) }).ok().filter(|value| *value > 0)
+}
+
+fn pages_to_bytes(pages: Option<u64>) -> Option<u64> {
+    pages?.checked_mul(sysconf(libc::_SC_PAGESIZE)?)
 }
 
 /// The resident set size in bytes.
@@ -96,11 +176,9 @@ pub fn virtual_and_resident() -> Option<(u64, u64)> {
 fn sizes() -> Option<[u64; 6]> {
     let text = fs::read_to_string("/proc/self/statm").ok()?;
     let mut pages = text.split_whitespace().map(|pages| pages.parse::<u64>().ok());
-    // SAFETY: `sysconf` takes no pointers.
-    let page_len = u64::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).ok()?;
     let mut sizes = [0; 6];
     for size in &mut sizes {
-        *size = pages.next()?? * page_len;
+        *size = pages_to_bytes(pages.next()?)?;
     }
     Some(sizes)
 }
@@ -113,88 +191,9 @@ fn read_limit(file: &Path) -> Option<u64> {
     value.parse().ok()
 }
 
-/// Lists the cgroup files that may hold memory limits for a process. `groups` is the content of its
-/// `/proc/self/cgroup`, and `mounts` is the content of its `/proc/self/mountinfo`.
-fn limit_files(groups: &str, mounts: &str) -> Vec<PathBuf> {
-    let mut files = Vec::new();
-    for line in groups.lines() {
-        let mut parts = line.splitn(3, ':');
-        let (Some(_), Some(controllers), Some(path)) = (parts.next(), parts.next(), parts.next()) else { continue };
-        let is_v2 = controllers.is_empty();
-        if !is_v2 && !controllers.split(',').any(|controller| controller == "memory") {
-            continue;
-        }
-        let Some((root, mounted)) = mounts.lines().find_map(|line| group_mount(line, is_v2)) else { continue };
-        // Find the cgroup's folder. A container may mount only its own cgroup, so fall back to the mount point itself.
-        let below = Path::new(path).strip_prefix(&root).unwrap_or_else(|_| Path::new(""));
-        let own = mounted.join(below);
-        if is_v2 {
-            // The limits of all ancestor groups also apply to this process.
-            let ancestors = own.ancestors().take_while(|folder| folder.starts_with(&mounted));
-            // Ignore `memory.high`, because exceeding it only slows the process down.
-            files.extend(ancestors.map(|folder| folder.join("memory.max")));
-        } else {
-            files.extend(["memory.limit_in_bytes", SUMMARY].map(|name| own.join(name)));
-        }
-    }
-    files
-}
-
-/// Parses one line of `mountinfo`. If it describes a cgroup mount that can limit memory, returns the mount's root and
-/// its mount point.
-fn group_mount(line: &str, is_v2: bool) -> Option<(PathBuf, PathBuf)> {
-    let (mount, file_system) = line.split_once(" - ")?;
-    let mut file_system = file_system.split(' ');
-    let is_it = match file_system.next()? {
-        "cgroup2" => is_v2,
-        "cgroup" => !is_v2 && file_system.next_back()?.split(',').any(|option| option == "memory"),
-        _ => false,
-    };
-    let mut fields = mount.split(' ').skip(3);
-    let (root, place) = (fields.next()?, fields.next()?);
-    is_it.then(|| (unescape(root), unescape(place)))
-}
-
-/// Decodes a path from `mountinfo`, which writes spaces as octal escapes.
-fn unescape(path: &str) -> PathBuf {
-    PathBuf::from(path.replace("\\040", " "))
-}
-
-/// Parses the line `name  n kB` of a /proc file and returns the value in bytes.
-fn kib_field(text: &str, name: &str) -> Option<u64> {
-    let line = text.lines().find(|line| line.starts_with(name))?;
-    Some(line[name.len()..].trim().strip_suffix("kB")?.trim().parse::<u64>().ok()? * 1024)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn files(groups: &str, mounts: &str) -> Vec<String> {
-        limit_files(groups, mounts).into_iter().map(|file| file.display().to_string()).collect()
-    }
-
-    #[test]
-    fn cgroup_v2_limits_include_all_ancestor_groups() {
-        let mounts = "29 23 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate\n";
-        let found = files("0::/system.slice/zoo.service\n", mounts);
-        let folders = ["/system.slice/zoo.service", "/system.slice", ""];
-        assert_eq!(found, folders.map(|folder| format!("/sys/fs/cgroup{folder}/memory.max")));
-        // The process runs in a container with its own cgroup namespace.
-        assert_eq!(files("0::/\n", mounts), ["/sys/fs/cgroup/memory.max"]);
-    }
-
-    #[test]
-    fn a_cgroup_v1_container_has_its_group_at_the_mount_root() {
-        let mounts = "40 31 0:31 /docker/abc /sys/fs/cgroup/cpu ro - cgroup cgroup rw,cpu\n\
-                      41 31 0:32 /docker/abc /sys/fs/cgroup/my\\040memory ro master:9 - cgroup cgroup rw,memory\n\
-                      42 31 0:33 / /sys/fs/cgroup/unified rw - cgroup2 cgroup2 rw\n";
-        let own = "/sys/fs/cgroup/my memory";
-        let expected = |folder: &str| ["limit_in_bytes", "stat"].map(|name| format!("{own}{folder}/memory.{name}"));
-        assert_eq!(files("4:memory:/docker/abc\n3:cpu:/docker/abc\n", mounts), expected(""));
-        assert_eq!(files("4:memory:/docker/abc/inner\n", mounts), expected("/inner"));
-        assert_eq!(files("4:memory:/elsewhere\n", mounts), expected(""));
-    }
 
     #[test]
     fn limits_are_read_in_each_form() {
@@ -210,8 +209,8 @@ mod tests {
 
     #[test]
     fn this_process_uses_less_memory_than_its_limit() {
-        let memory = Memory::find().expect("/proc is mounted");
-        let usage = memory.usage().expect("the process has a memory limit");
+        let memory = Memory::find();
+        let usage = memory.usage();
         assert!(usage.used > 0 && usage.left() > 0 && usage.most >= memory.most(), "{usage:?}");
     }
 }

@@ -21,8 +21,9 @@
 //! | [`files`] | whole files beside the data folder: backups and uploads |
 //! | [`exchange`] | atomically swaps two folders |
 //! | [`log_file`] | a text file that is rotated by size |
+//! | [`tmpfs`] | keeps a data folder on tmpfs within the memory limit |
 //! | [`faulty`] | disk fault injection |
-//! | [`limits`], [`memory`] | the machine's capabilities and resource limits |
+//! | [`limits`], [`cgroup`], [`memory`] | the machine's capabilities and resource limits |
 //! | [`interrupts`] | finds the core that handles a disk's interrupts |
 //! | [`poller`] | epoll over plain sockets, for the epoll backend and the load generator |
 //! | [`clock`], [`signal`] | the time; termination signals |
@@ -30,6 +31,7 @@
 pub mod backend;
 mod barrier;
 mod bell;
+pub mod cgroup;
 pub mod clock;
 mod epoll;
 pub mod exchange;
@@ -55,3 +57,4 @@ mod selftest;
 pub mod signal;
 pub mod socket;
 pub mod temp_dir;
+pub mod tmpfs;

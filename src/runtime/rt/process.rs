@@ -1,11 +1,14 @@
-//! Information about the process and the machine, for operators. The functions read small files in /proc, and are
-//! rarely called.
+//! Information about the process and the machine, for operators. The functions are rarely called. Those that read
+//! /proc return `None` if it is hidden.
 
+use std::ffi::CStr;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::time::Duration;
 use std::{env, fs};
+
+use socket2::{Domain, Socket, Type};
 
 use super::memory::{self, Memory};
 
@@ -94,18 +97,47 @@ pub fn disk_space(folder: &Path) -> Option<(u64, u64)> {
 }
 
 /// The resident memory of this process and its memory limit, both in bytes.
-pub fn memory() -> Option<(u64, u64)> {
-    Some((memory::resident()?, Memory::find()?.most()))
+pub fn memory() -> (u64, u64) {
+    let memory = Memory::find();
+    (memory::resident().unwrap_or_else(|| memory.resident_usage().used), memory.most())
 }
 
 /// Name of the machine.
 pub fn host_name() -> Option<String> {
-    Some(fs::read_to_string("/proc/sys/kernel/hostname").ok()?.trim().to_owned())
+    uname(|names| &names.nodename)
 }
 
 /// The kernel's version string, as `uname -r` prints it.
 pub fn kernel_release() -> Option<String> {
-    Some(fs::read_to_string("/proc/sys/kernel/osrelease").ok()?.trim().to_owned())
+    uname(|names| &names.release)
+}
+
+fn uname(field: fn(&libc::utsname) -> &[libc::c_char]) -> Option<String> {
+    // SAFETY: an all-zero struct is valid, and the call writes at most its size.
+    let names = unsafe {
+        let mut names: libc::utsname = std::mem::zeroed();
+        (libc::uname(&raw mut names) == 0).then_some(names)
+    }?;
+    Some(CStr::from_bytes_until_nul(bytemuck::cast_slice(field(&names))).ok()?.to_string_lossy().into_owned())
+}
+
+/// Whether this process can open IPv6 sockets.
+pub fn has_ipv6() -> bool {
+    Socket::new(Domain::IPV6, Type::STREAM, None).is_ok()
+}
+
+/// The number of cores of the machine, including those that this process may not use. If /sys and /proc are hidden,
+/// the C library counts only the usable ones.
+pub fn cores_online() -> usize {
+    // SAFETY: `sysconf` takes no pointers.
+    usize::try_from(unsafe { libc::sysconf(libc::_SC_NPROCESSORS_ONLN) }).unwrap_or(0)
+}
+
+/// Whether this process is known to run outside a container, which means in the kernel's first PID namespace.
+pub fn is_on_host() -> bool {
+    /// The fixed inode number of that namespace (`PROC_PID_INIT_INO`).
+    const FIRST_PID_NAMESPACE: &str = "pid:[4026531836]";
+    fs::read_link("/proc/self/ns/pid").is_ok_and(|namespace| namespace == Path::new(FIRST_PID_NAMESPACE))
 }
 
 /// The user's name, the user's home directory, and the directory in which the process was started.
@@ -116,10 +148,10 @@ pub fn user() -> (Option<String>, Option<String>, Option<String>) {
 
 /// The user's name from /etc/passwd. This is the fallback if neither `USER` nor `LOGNAME` is set.
 fn user_name() -> Option<String> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
-    let own = status.lines().find_map(|line| line.strip_prefix("Uid:"))?.split_whitespace().next()?;
+    // SAFETY: the call takes no pointers and cannot fail.
+    let own = unsafe { libc::getuid() }.to_string();
     let users = fs::read_to_string("/etc/passwd").ok()?;
-    let line = users.lines().find(|line| line.split(':').nth(2) == Some(own))?;
+    let line = users.lines().find(|line| line.split(':').nth(2) == Some(&own))?;
     line.split(':').next().map(str::to_owned)
 }
 
@@ -135,7 +167,8 @@ mod tests {
         assert!(cpu_time() > used);
         assert_ne!(random_bytes::<32>(), random_bytes::<32>());
         assert!(open_files().is_some_and(|files| files >= 3));
-        assert!(memory().is_some_and(|(resident, most)| resident > 0 && resident < most));
+        let (resident, most) = memory();
+        assert!(resident > 0 && resident < most);
         assert!(host_name().is_some_and(|name| !name.is_empty()));
         let folder = tempfile::tempdir().expect("a folder");
         fs::write(folder.path().join("a"), [0; 100]).expect("written");

@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 pub use self::console::ClientPort;
 use zoo_core::ids::Zxid;
 
+use super::listings::TooLarge;
 use super::shard::{Gathering, SharedCounts, ToShardInbox};
 use crate::admin::FourLetterCommand;
 use crate::admin::figures::Figures;
@@ -38,9 +39,15 @@ pub enum Unavailable {
     /// The server is shutting down or has stopped.
     #[error("the server is shutting down")]
     Stopping,
-    /// Building the response could exhaust the memory (see [`Gathering::is_too_large`]).
-    #[error("the response would not fit in memory")]
+    /// Building the response would exceed the memory limit for listings.
+    #[error("{}", TooLarge)]
     TooLarge,
+}
+
+impl From<TooLarge> for Unavailable {
+    fn from(_: TooLarge) -> Self {
+        Self::TooLarge
+    }
 }
 
 impl Inspector {

@@ -22,6 +22,7 @@
 //! | [`disk_watch`] | warnings about a slow or hanging disk |
 //! | `vitals` | signs of life of the threads, for health checks |
 //! | [`inspector`] | reports the status to the HTTP interfaces |
+//! | [`listings`] | the memory limit of all listings |
 //! | [`audit`] | the audit log |
 //! | [`embedded`] | the embedding API: a server, an ensemble or a storage inside a program |
 
@@ -34,6 +35,7 @@ pub mod disk_watch;
 pub mod embedded;
 pub mod inspector;
 mod learner_stream;
+pub mod listings;
 mod log_thread;
 mod messages;
 mod meters;

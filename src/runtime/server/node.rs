@@ -28,6 +28,7 @@ use crate::rt::backend::BackendError;
 use crate::rt::executor::{self, Alarm, JoinHandle, spawn_local};
 use crate::rt::inbox::{self, Receiver, Sender};
 use crate::rt::listener::{BindError, Listener};
+use crate::rt::memory::Memory;
 use crate::rt::ring::OpenError;
 use crate::rt::{clock, limits, process};
 
@@ -347,9 +348,8 @@ fn spawn_executors(
     let replica = move || replica_shell::run(replica, replica_inbox, wiring);
     // If the first shard and the replica share a core, they also share an executor. Their messages then need no thread
     // wake-up.
-    let shares_core = cores.replica.is_some() && cores.shards.first() == Some(&cores.replica);
     let mut with_shard = None;
-    if shares_core || hosting == Hosting::Embedded {
+    if cores.replica_joins_shard || hosting == Hosting::Embedded {
         with_shard = Some(replica);
     } else {
         started.push(executor::spawn("zoo-replica", cores.replica, executor_options(REPLICA_TURN), replica)?);
@@ -440,6 +440,8 @@ impl Server {
         let log_parts = LogParts { folder, core, config_store, inbox: inboxes.log, disk_watch: disk_watch.clone() };
         let vitals = Vitals::new(&options, init_limit, replica.condition(), disk_watch.clone(), clock::now());
         let shared = SharedCounts::new(options.cores.shards.len(), replica.published_version());
+        let memory = Memory::find().with_folders([&options.log_folder, &options.snapshot_folder]);
+        shared.listings.fit_into(memory.usage());
         let mut server = Self {
             address: address.or(secure_address).expect("a server has a client port"),
             secure_address,
@@ -462,6 +464,7 @@ impl Server {
             ensemble,
             disk_watch,
             sync_warning: options.sync_warning,
+            memory,
             is_monitored: options.shard.is_monitored(),
             audit: options.audit.take(),
         };

@@ -79,7 +79,8 @@ impl Options {
     pub fn in_folder(folder: &Path) -> Self {
         let hash_seed = process::random();
         let pipeline = pipeline::Options::default();
-        let cores = Cores { shards: vec![None], replica: None, log: None, spin: Duration::ZERO };
+        let cores =
+            Cores { shards: vec![None], replica: None, log: None, replica_joins_shard: false, spin: Duration::ZERO };
         let about = About {
             told: admin::status::About::default(),
             client_port: 0,
@@ -248,8 +249,7 @@ const QUEUED_BYTES_MAX: usize = 256 << 20;
 const WAITING_MEMORY_PART: u64 = 8;
 
 fn memory_for_waiting() -> usize {
-    let memory = Memory::find().map_or(0, |memory| memory.most());
-    usize::try_from(memory / WAITING_MEMORY_PART).unwrap_or(usize::MAX)
+    usize::try_from(Memory::find().most() / WAITING_MEMORY_PART).unwrap_or(usize::MAX)
 }
 
 /// The [`ShardOptions::queued_bytes_max`] for this number of shards. The result is at least 16 MiB, so that several
@@ -272,6 +272,8 @@ pub struct Cores {
     pub replica: Option<usize>,
     /// The log thread's core.
     pub log: Option<usize>,
+    /// Whether the replica runs on the first shard's thread, because they share a core or a small quota.
+    pub replica_joins_shard: bool,
     /// How long executors look for work before they sleep.
     pub spin: Duration,
 }

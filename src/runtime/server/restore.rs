@@ -95,7 +95,8 @@ fn plan_of(name: &str) -> Option<Plan> {
 pub fn stage(staging: &Staging, current: Version, body: &mut dyn Read) -> Result<(), RestoreError> {
     let fingerprint = restore::fingerprint(&current);
     drop(current);
-    let size_max = process::memory().map_or(u64::MAX, |(resident, most)| most.saturating_sub(resident)) / MEMORY_PART;
+    let (resident, most) = process::memory();
+    let size_max = most.saturating_sub(resident) / MEMORY_PART;
     let mut upload = NewFile::create(staging.path(UPLOAD))?;
     if io::copy(&mut body.take(size_max + 1), upload.file())? > size_max {
         return Err(RestoreError::TooLarge(size_max));

@@ -16,6 +16,7 @@ use crate::rt::clock;
 use crate::rt::faulty::FaultyDisk;
 use crate::rt::inbox::Doorbell;
 use crate::rt::ring::{self, OpenError, Ring};
+use crate::rt::tmpfs::Tmpfs;
 
 use super::options::Options;
 
@@ -68,6 +69,7 @@ pub(super) fn open(options: &Options) -> Result<Folder, OpenError> {
         Some(fault) => Box::new(FaultyDisk::new(ring, fault)),
         None => Box::new(ring),
     };
+    let disk = Tmpfs::guard(disk, &options.log_folder, &options.snapshot_folder);
     Ok(Folder { disk, doorbell, is_direct })
 }
 

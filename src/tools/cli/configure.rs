@@ -1,9 +1,8 @@
 //! Builds the server's configuration and options from the command line, the environment and the machine.
 
-use std::path::Path;
-
 use zoo_runtime::rt::clock;
 use zoo_runtime::rt::faulty::Fault;
+use zoo_runtime::rt::process::has_ipv6;
 use zoo_runtime::server::options::Options;
 
 use super::failure::Failure;
@@ -39,11 +38,6 @@ pub(super) fn server_options(config: &Config) -> Result<Options, Failure> {
     });
     options.fault = fault()?;
     Ok(options)
-}
-
-/// Whether this machine supports IPv6.
-pub(super) fn has_ipv6() -> bool {
-    Path::new("/proc/net/if_inet6").exists()
 }
 
 fn fault() -> Result<Option<Fault>, Failure> {

@@ -4,39 +4,57 @@ use std::fs;
 use std::io::{self, Read};
 
 use zoo_runtime::admin::status::EnvironmentStatus;
-use zoo_runtime::rt::interrupts;
+use zoo_runtime::rt::{cgroup, interrupts, limits, process};
 
-use crate::config::{Machine, parse_core_list};
+use crate::config::Machine;
 
-/// Finds the cores that this process may use. If the kernel does not list them, assumes cores 0 to N - 1, where N is
-/// the available parallelism.
+/// Finds the cores that this process may use, and whether it shares them.
 pub(super) fn machine() -> Machine {
-    let count = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let mut cores = fs::read_to_string("/proc/self/status")
-        .ok()
-        .and_then(|status| {
-            let list = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"))?;
-            parse_core_list(list.trim())
-        })
-        .unwrap_or_else(|| (0..count).collect());
-    // A cgroup's CPU quota may cover fewer cores than the affinity mask allows.
-    cores.truncate(count);
-    Machine { cores, core_of_disk: interrupts::core_of_disk }
+    let (allowed, online, quota) = (limits::cores().ok(), process::cores_online(), cgroup::cpu_quota());
+    let place = match std::env::var_os("KUBERNETES_SERVICE_HOST") {
+        Some(_) => Place::Pod,
+        None if process::is_on_host() => Place::Host,
+        None => Place::Container,
+    };
+    let is_exclusive = allowed.as_ref().is_some_and(|cores| is_exclusive(cores.len(), online, quota, place));
+    let cores = allowed.unwrap_or_else(|| (0..online.max(1)).collect());
+    Machine { cores, quota, is_exclusive, core_of_disk: interrupts::core_of_disk }
+}
+
+/// Where the process runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Place {
+    Host,
+    Container,
+    Pod,
+}
+
+/// Whether the `allowed` cores seem reserved for this process. The kernel does not know, so this infers the operator's
+/// intent.
+fn is_exclusive(allowed: usize, online: usize, quota: Option<usize>, place: Place) -> bool {
+    let has_cpuset = allowed < online;
+    match quota {
+        // Kubernetes' static CPU policy gives a pod exactly the cores of its quota. Any other quota means shared cores.
+        Some(quota) => has_cpuset && quota == allowed,
+        // That policy confines all other pods to one shared cpuset.
+        None if has_cpuset => place != Place::Pod,
+        None => place == Place::Host,
+    }
 }
 
 /// The values that the four-letter command `envi` reports.
 pub(super) fn environment() -> EnvironmentStatus {
-    let (user_name, user_home, user_dir) = zoo_runtime::rt::process::user();
+    let (user_name, user_home, user_dir) = process::user();
     // Use Java's architecture names, so that `envi` reports the same value as Apache's server.
     let arch = match std::env::consts::ARCH {
         "x86_64" => "amd64",
         other => other,
     };
     EnvironmentStatus {
-        host_name: zoo_runtime::rt::process::host_name(),
+        host_name: process::host_name(),
         os_name: Some("Linux".to_owned()),
         os_arch: Some(arch.to_owned()),
-        os_version: zoo_runtime::rt::process::kernel_release(),
+        os_version: process::kernel_release(),
         user_name,
         user_home,
         user_dir,
@@ -53,6 +71,22 @@ pub(super) fn random() -> io::Result<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_cpuset_or_a_whole_host_is_exclusive() {
+        for (allowed, quota, place, expected) in [
+            (8, None, Place::Host, true),
+            (8, Some(8), Place::Host, false),
+            (8, None, Place::Container, false),
+            (8, Some(1), Place::Container, false),
+            (2, None, Place::Container, true),
+            (4, Some(2), Place::Container, false),
+            (2, Some(2), Place::Pod, true),
+            (6, None, Place::Pod, false),
+        ] {
+            assert_eq!(is_exclusive(allowed, 8, quota, place), expected, "{allowed} cores, {quota:?}, {place:?}");
+        }
+    }
 
     #[test]
     fn this_machine() {

@@ -7,6 +7,7 @@ use std::thread;
 
 use zoo_core::storage::apache::restore::Outcome;
 use zoo_runtime::admin::version::VERSION;
+use zoo_runtime::rt::process::has_ipv6;
 use zoo_runtime::rt::signal::{self, Signal};
 use zoo_runtime::rt::{executor, limits, process};
 use zoo_runtime::server::audit::AuditLog;
@@ -15,7 +16,7 @@ use zoo_runtime::server::options::Options;
 use zoo_runtime::server::restore::{self, Staging};
 
 use super::args::RunArgs;
-use super::configure::{has_ipv6, load, log_notices, server_options};
+use super::configure::{load, log_notices, server_options};
 use super::failure::Failure;
 use super::logging::{self, complain, say};
 use super::notify::Notifier;

@@ -103,6 +103,9 @@ fn audit_line(config: &Config) -> String {
 
 fn cores(config: &Config) -> String {
     let cores = &config.cores;
+    if !cores.is_pinned {
+        return format!("not pinned, shards: {}", cores.shards.len());
+    }
     let shards: Vec<_> = cores.shards.iter().map(usize::to_string).collect();
     let both = if cores.replica == cores.log {
         format!("replica and log {}", cores.replica)

@@ -1,5 +1,9 @@
 //! Assignment of threads to cores.
 //!
+//! A CPU quota counts as that many cores. Threads are pinned only on request, or if the cores are exclusive and the
+//! layout uses all of them. Otherwise, servers on one machine would all choose the same cores and leave the others
+//! idle. Without pinning, the layout only decides which threads exist.
+//!
 //! With more than four cores, the replica thread and the log thread each get their own core. With three or four cores,
 //! the two threads share a core, so that enough cores remain for the shards. In both cases these two threads take the
 //! first cores, and each remaining core runs a shard.
@@ -32,6 +36,10 @@ use super::settings::{Settings, canonical};
 /// Maximum number of shards. A shard's number must fit in a `u8`.
 pub const SHARDS_MAX: usize = 256;
 
+/// Maximum default number of shards. Each shard costs memory and a wake-up per batch, and gets a smaller share of the
+/// limits. This many already answer millions of reads per second.
+const DEFAULT_SHARDS_MAX: usize = 8;
+
 /// On a machine with this many cores or fewer, the replica thread shares its core by default. On such a machine, idle
 /// threads also sleep at once by default, instead of polling for work.
 const SHARED_CORES_MAX: usize = 4;
@@ -52,15 +60,20 @@ pub const SPIN_US_MAX: u32 = 10_000;
 pub struct Machine {
     /// The cores this process may run on, ascending, at least one.
     pub cores: Vec<usize>,
+    /// The number of cores whose time the process may use, if it has a CPU quota. At least 1.
+    pub quota: Option<usize>,
+    /// Whether `cores` are reserved for this process.
+    pub is_exclusive: bool,
     /// Returns the core that handles the interrupts of the disk that holds the given folder. Returns `None` unless
     /// exactly one core handles them.
     pub core_of_disk: fn(&Path) -> Option<usize>,
 }
 
 impl Machine {
-    /// Creates a machine that has `cores`. Its disks are not tied to any core, so `core_of_disk` always returns `None`.
+    /// Creates a machine that has the exclusive `cores`. Its disks are not tied to any core, so `core_of_disk` always
+    /// returns `None`.
     pub fn with_cores(cores: impl Into<Vec<usize>>) -> Self {
-        Self { cores: cores.into(), core_of_disk: |_| None }
+        Self { cores: cores.into(), quota: None, is_exclusive: true, core_of_disk: |_| None }
     }
 }
 
@@ -76,6 +89,8 @@ pub struct Cores {
     /// How long the replica thread and the log thread poll for work before they sleep, in microseconds. 0 disables this
     /// polling.
     pub spin_us: u32,
+    /// Whether the threads are bound to these cores. If not, the kernel places them.
+    pub is_pinned: bool,
 }
 
 /// The values of the `zoo.*` keys that concern threads and cores. A field is `None` if its key is not set.
@@ -86,6 +101,24 @@ struct CoreSettings {
     replica: Option<usize>,
     log: Option<usize>,
     spin_us: Option<u32>,
+    pin: Option<bool>,
+}
+
+impl CoreSettings {
+    const fn names_cores(&self) -> bool {
+        self.shard_cores.is_some() || self.replica.is_some() || self.log.is_some()
+    }
+}
+
+/// Reads `zoo.pin`. Returns `None` for `auto`.
+fn read_pin(settings: &mut Settings) -> Result<Option<bool>, ConfigError> {
+    let Some(setting) = settings.text("zoo.pin") else { return Ok(None) };
+    match setting.value.to_ascii_lowercase().as_str() {
+        "auto" => Ok(None),
+        "true" => Ok(Some(true)),
+        "false" => Ok(Some(false)),
+        _ => Err(setting.refuse(format!("\"{}\" is not valid", setting.value), "write auto, true or false")),
+    }
 }
 
 impl Cores {
@@ -113,14 +146,42 @@ impl Cores {
             log: within(settings, "zoo.log.core", 0, 4095, core)?,
             spin_us: within(settings, "zoo.spin", 0, SPIN_US_MAX as usize, "use microseconds; 0 disables spinning")?
                 .map(|spin| u32::try_from(spin).expect("checked against SPIN_US_MAX")),
+            pin: read_pin(settings)?,
         };
-        Self::lay_out(&machine.cores, (machine.core_of_disk)(log_folder), &core_settings).map_err(|error| {
+        Self::choose(machine, (machine.core_of_disk)(log_folder), &core_settings).map_err(|error| {
             let place = settings
                 .iter()
                 .find(|(key, _)| error.key.as_deref().map(canonical) == Some(*key))
                 .map(|(_, setting)| setting.place.clone());
             error.at(place)
         })
+    }
+
+    /// Decides how many of the machine's cores to use, and whether to pin the threads to them.
+    fn choose(machine: &Machine, disk: Option<usize>, settings: &CoreSettings) -> Result<Self, ConfigError> {
+        if settings.names_cores() && settings.pin == Some(false) {
+            let advice = "remove zoo.pin, or remove zoo.shard.cores, zoo.replica.core and zoo.log.core";
+            return Err(
+                ConfigError::new(ErrorKind::Value, "threads that are not pinned have no cores", advice).key("zoo.pin")
+            );
+        }
+        let all = &machine.cores[..];
+        // More shards than the quota suggests need cores too.
+        let wanted = machine.quota.unwrap_or(usize::MAX).max(settings.shards.unwrap_or(0)).min(all.len());
+        let mut cores =
+            Self::lay_out(&all[..wanted], disk, &CoreSettings { shards: settings.shards, ..CoreSettings::default() })?;
+        if settings.names_cores() {
+            // The named cores may be any of the allowed ones, but the quota still sets the number of shards.
+            let is_limited = wanted < all.len() && settings.shard_cores.is_none();
+            let shards = settings.shards.or_else(|| is_limited.then_some(cores.shards.len()));
+            cores = Self::lay_out(all, disk, &CoreSettings { shards, ..settings.clone() })?;
+        }
+        let uses_all = all.iter().all(|core| cores.shards.contains(core) || [cores.replica, cores.log].contains(core));
+        cores.is_pinned = settings.pin.unwrap_or(settings.names_cores() || machine.is_exclusive && uses_all);
+        // Spinning takes time from the other users of a core, and uses up a quota.
+        let may_spin = cores.is_pinned && wanted == all.len();
+        cores.spin_us = settings.spin_us.unwrap_or(if may_spin { cores.spin_us } else { 0 });
+        Ok(cores)
     }
 
     /// Assigns threads to the `available` cores, which must be in ascending order. If a single core handles all
@@ -153,7 +214,7 @@ impl Cores {
             // The log thread gets one of the two cores. The shard and the replica share the second core.
             let log = settings.log.map_or(Ok(*first), |core| check("zoo.log.core", core))?;
             let other = if log == *first { *second } else { *first };
-            return Ok(Self { shards: vec![other], replica: other, log, spin_us: settings.spin_us.unwrap_or(0) });
+            return Ok(Self { shards: vec![other], replica: other, log, spin_us: 0, is_pinned: true });
         }
         // The log thread waits for disk I/O. So if it does not share a core with the replica, put it on the core that
         // receives the disk's interrupts.
@@ -175,7 +236,7 @@ impl Cores {
         // The shards normally use only the cores that the replica and the log thread leave free. They use all cores if
         // none is free. They also do so if several shards are configured on just two cores.
         let is_crowded = free.is_empty() || available.len() == 2 && settings.shards.is_some_and(|shards| shards > 1);
-        let mut count = free.len().max(1);
+        let mut count = free.len().clamp(1, DEFAULT_SHARDS_MAX);
         let mut pool = if is_crowded { preferred } else { free };
         if let Some(cores) = &settings.shard_cores {
             for &core in cores {
@@ -189,13 +250,13 @@ impl Cores {
         // By default, threads spin only if the replica and the log thread each have a core of their own. On a shared
         // core, spinning would take time from threads that have work.
         let have_their_own = replica != log && !shards.contains(&replica) && !shards.contains(&log);
-        let spin_us = settings.spin_us.unwrap_or(if have_their_own && !shared { SPIN_US_DEFAULT } else { 0 });
-        Ok(Self { shards, replica, log, spin_us })
+        let spin_us = if have_their_own && !shared { SPIN_US_DEFAULT } else { 0 };
+        Ok(Self { shards, replica, log, spin_us, is_pinned: true })
     }
 }
 
 /// Parses a core list in the kernel's format, such as `0-3,8`. Returns `None` if it is malformed.
-pub fn parse_list(text: &str) -> Option<Vec<usize>> {
+fn parse_list(text: &str) -> Option<Vec<usize>> {
     const CORE_MAX: usize = 4095;
     let mut cores = Vec::new();
     for part in text.split(',') {
@@ -229,37 +290,72 @@ mod tests {
     use super::*;
 
     fn lay_out(available: &[usize], settings: CoreSettings) -> Cores {
-        Cores::lay_out(available, None, &settings).unwrap()
+        Cores::choose(&Machine::with_cores(available), None, &settings).unwrap()
+    }
+
+    fn pinned(shards: &[usize], replica: usize, log: usize, spin_us: u32) -> Cores {
+        Cores { shards: shards.to_vec(), replica, log, spin_us, is_pinned: true }
+    }
+
+    /// The number of shards, whether the threads are pinned, and their spin time.
+    fn on_shared_cores(count: usize, quota: Option<usize>, settings: CoreSettings) -> (usize, bool, u32) {
+        let machine = Machine { quota, is_exclusive: false, ..Machine::with_cores((0..count).collect::<Vec<_>>()) };
+        let cores = Cores::choose(&machine, None, &settings).unwrap();
+        (cores.shards.len(), cores.is_pinned, cores.spin_us)
+    }
+
+    #[test]
+    fn a_quota_sets_the_number_of_threads_and_shared_cores_are_not_pinned() {
+        for (quota, shards) in [(Some(1), 1), (Some(2), 1), (Some(4), 3), (Some(6), 4), (Some(100), 8), (None, 8)] {
+            assert_eq!(on_shared_cores(64, quota, CoreSettings::default()), (shards, false, 0), "{quota:?}");
+        }
+        assert_eq!(on_shared_cores(2, Some(8), CoreSettings::default()), (1, false, 0));
+        assert_eq!(
+            on_shared_cores(64, Some(1), CoreSettings { shards: Some(20), ..Default::default() }),
+            (20, false, 0)
+        );
+    }
+
+    #[test]
+    fn threads_are_pinned_on_request() {
+        let pin = |pin| CoreSettings { pin: Some(pin), ..Default::default() };
+        assert_eq!(on_shared_cores(6, None, pin(true)), (4, true, SPIN_US_DEFAULT));
+        assert_eq!(on_shared_cores(64, Some(2), CoreSettings { log: Some(40), ..Default::default() }), (1, true, 0));
+        assert!(!lay_out(&[0, 1], pin(false)).is_pinned);
+        let contradictory = CoreSettings { log: Some(0), ..pin(false) };
+        assert!(Cores::choose(&Machine::with_cores([0]), None, &contradictory).is_err());
     }
 
     #[test]
     fn defaults_follow_the_number_of_cores() {
         let cores = |n: usize| lay_out(&(0..n).collect::<Vec<_>>(), CoreSettings::default());
-        assert_eq!(cores(1), Cores { shards: vec![0], replica: 0, log: 0, spin_us: 0 });
-        assert_eq!(cores(2), Cores { shards: vec![1], replica: 1, log: 0, spin_us: 0 });
+        assert_eq!(cores(1), pinned(&[0], 0, 0, 0));
+        assert_eq!(cores(2), pinned(&[1], 1, 0, 0));
         let moved = lay_out(&[0, 1], CoreSettings { log: Some(1), ..Default::default() });
-        assert_eq!(moved, Cores { shards: vec![0], replica: 0, log: 1, spin_us: 0 }, "the other core is not left idle");
+        assert_eq!(moved, pinned(&[0], 0, 1, 0), "the other core is not left idle");
         let two = lay_out(&[0, 1], CoreSettings { shards: Some(2), ..Default::default() });
         assert_eq!(two.shards, [0, 1], "the first shard shares the replica's core");
-        assert_eq!(cores(3), Cores { shards: vec![1, 2], replica: 0, log: 0, spin_us: 0 });
-        assert_eq!(cores(4), Cores { shards: vec![1, 2, 3], replica: 0, log: 0, spin_us: 0 });
-        assert_eq!(cores(5), Cores { shards: vec![2, 3, 4], replica: 0, log: 1, spin_us: SPIN_US_DEFAULT });
-        assert_eq!(cores(300).shards.len(), SHARDS_MAX);
+        assert_eq!(cores(3), pinned(&[1, 2], 0, 0, 0));
+        assert_eq!(cores(4), pinned(&[1, 2, 3], 0, 0, 0));
+        assert_eq!(cores(5), pinned(&[2, 3, 4], 0, 1, SPIN_US_DEFAULT));
+        assert!(cores(DEFAULT_SHARDS_MAX + 2).is_pinned);
+        let large = cores(300);
+        assert_eq!((large.shards.len(), large.is_pinned, large.spin_us), (DEFAULT_SHARDS_MAX, false, 0));
     }
 
     #[test]
     fn log_thread_runs_on_the_core_that_handles_disk_interrupts() {
         let cores =
             |n: usize, disk| Cores::lay_out(&(0..n).collect::<Vec<_>>(), Some(disk), &CoreSettings::default()).unwrap();
-        assert_eq!(cores(1, 0), Cores { shards: vec![0], replica: 0, log: 0, spin_us: 0 });
-        assert_eq!(cores(2, 1), Cores { shards: vec![0], replica: 0, log: 1, spin_us: 0 });
-        assert_eq!(cores(4, 2), Cores { shards: vec![0, 1, 3], replica: 2, log: 2, spin_us: 0 });
-        assert_eq!(cores(6, 3), Cores { shards: vec![1, 2, 4, 5], replica: 0, log: 3, spin_us: SPIN_US_DEFAULT });
-        assert_eq!(cores(2, 7), Cores { shards: vec![1], replica: 1, log: 0, spin_us: 0 }, "unavailable disk core");
+        assert_eq!(cores(1, 0), pinned(&[0], 0, 0, 0));
+        assert_eq!(cores(2, 1), pinned(&[0], 0, 1, 0));
+        assert_eq!(cores(4, 2), pinned(&[0, 1, 3], 2, 2, 0));
+        assert_eq!(cores(6, 3), pinned(&[1, 2, 4, 5], 0, 3, SPIN_US_DEFAULT));
+        assert_eq!(cores(2, 7), pinned(&[1], 1, 0, 0), "unavailable disk core");
         let set = CoreSettings { shards: Some(2), replica: Some(0), log: Some(1), ..Default::default() };
         assert_eq!(
             Cores::lay_out(&[0, 1], Some(1), &set).unwrap(),
-            Cores { shards: vec![1, 0], replica: 0, log: 1, spin_us: 0 },
+            pinned(&[1, 0], 0, 1, 0),
             "explicit settings take precedence"
         );
     }
@@ -272,13 +368,14 @@ mod tests {
             replica: Some(7),
             log: Some(5),
             spin_us: Some(0),
+            pin: None,
         };
         let cores = lay_out(&[4, 5, 6, 7, 8], settings);
-        assert_eq!(cores, Cores { shards: vec![5, 6, 5, 6], replica: 7, log: 5, spin_us: 0 });
+        assert_eq!(cores, pinned(&[5, 6, 5, 6], 7, 5, 0));
         let moved = lay_out(&[0, 1, 2, 3, 4, 5], CoreSettings { replica: Some(1), ..Default::default() });
-        assert_eq!(moved, Cores { shards: vec![0, 2, 3, 4, 5], replica: 1, log: 1, spin_us: 0 }, "they share a core");
+        assert_eq!(moved, pinned(&[0, 2, 3, 4, 5], 1, 1, 0), "they share a core");
         let apart = lay_out(&[0, 1, 2, 3, 4, 5], CoreSettings { replica: Some(1), log: Some(0), ..Default::default() });
-        assert_eq!(apart, Cores { shards: vec![2, 3, 4, 5], replica: 1, log: 0, spin_us: SPIN_US_DEFAULT });
+        assert_eq!(apart, pinned(&[2, 3, 4, 5], 1, 0, SPIN_US_DEFAULT));
     }
 
     #[test]

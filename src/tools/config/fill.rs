@@ -90,12 +90,7 @@ impl Config {
             recovery_threads: self.cores.shards.len().clamp(1, 8),
             server_id: self.quorum.as_ref().map_or(STANDALONE_SESSION_SERVER_ID, |quorum| ServerId(quorum.my_id)),
             session_keys: self.session.secret_passwords,
-            cores: server::options::Cores {
-                shards: self.cores.shards.iter().copied().map(Some).collect(),
-                replica: Some(self.cores.replica),
-                log: Some(self.cores.log),
-                spin: Duration::from_micros(u64::from(self.cores.spin_us)),
-            },
+            cores: self.core_options(),
             io: self.io,
             connections_per_address_max: self.client.cnxns_per_address_max.unwrap_or(0),
             connections_max: self.client.cnxns_max.unwrap_or(0),
@@ -135,6 +130,18 @@ impl Config {
             },
             idle_timeout: self.http.idle_timeout,
             commands: self.command_options(),
+        }
+    }
+
+    fn core_options(&self) -> server::options::Cores {
+        let cores = &self.cores;
+        let pinned = |core: usize| cores.is_pinned.then_some(core);
+        server::options::Cores {
+            shards: cores.shards.iter().copied().map(pinned).collect(),
+            replica: pinned(cores.replica),
+            log: pinned(cores.log),
+            replica_joins_shard: cores.shards.first() == Some(&cores.replica),
+            spin: Duration::from_micros(u64::from(cores.spin_us)),
         }
     }
 

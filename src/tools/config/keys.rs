@@ -188,6 +188,7 @@ pub(super) const ACTS: &[&str] = &[
     "zoo.audit.queueSizeInKb",
     "zoo.io",
     "zoo.log.core",
+    "zoo.pin",
     "zoo.replica.core",
     "zoo.sessionPasswords",
     "zoo.shard.cores",

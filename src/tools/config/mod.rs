@@ -6,13 +6,14 @@
 //!
 //! | key | meaning | default |
 //! |---|---|---|
-//! | `zoo.shards` | number of shards | one for each core that replica and log do not use |
+//! | `zoo.shards` | number of shards | one for each core that replica and log do not use, at most 8 |
+//! | `zoo.pin` | whether threads are bound to cores: `auto`, `true` or `false` | `auto`: only to exclusive cores |
 //! | `zoo.shard.cores` | cores of the shards, as `2-7,9` | every core that replica and log do not use; on a 2-core machine, the replica's core |
 //! | `zoo.replica.core` | core of the replica | the first core; on a 2-core machine, the second core |
 //! | `zoo.log.core` | core of the log | the first core on a machine with up to 4 cores, otherwise the second core |
 //! | `zoo.sessionPasswords` | `secret`: derived from a secret key that the servers share; `apache`: derived from the session's id, as by Apache's server | `secret` |
 //! | `zoo.io` | the I/O backend: `auto`, `io_uring` or `epoll` | `auto` |
-//! | `zoo.spin` | microseconds that the replica and log threads poll for work before they sleep | 0 with up to 4 cores, else 50 |
+//! | `zoo.spin` | microseconds that the replica and log threads poll for work before they sleep | 50 if pinned to more than 4 cores, else 0 |
 //!
 //! There are three deliberate differences from Apache's server:
 //!
@@ -64,7 +65,7 @@ pub use access::AccessConfig;
 pub use audit::AuditConfig;
 pub use client::ClientConfig;
 pub use client_tls::{ClientSource, PRIVATE_KEY, client_tls};
-pub use cores::{Cores, Machine, SHARDS_MAX, SPIN_US_DEFAULT, SPIN_US_MAX, parse_list as parse_core_list};
+pub use cores::{Cores, Machine, SHARDS_MAX, SPIN_US_DEFAULT, SPIN_US_MAX};
 pub use data_dir::{
     APACHE_FOLDER, FOLDER, READ_ONLY_ADVICE, check_log, check_voter, expect_log, folder, prepare, take_initialize,
 };

@@ -9,8 +9,8 @@ use tokio::time::{sleep, timeout};
 use zoo_runtime::admin::figures::{Counter, Figures, Measure};
 use zoo_runtime::admin::{self, FourLetterCommand};
 use zoo_runtime::rt::clock;
-use zoo_runtime::server::Observation;
 use zoo_runtime::server::inspector::{Inspector, Unavailable};
+use zoo_runtime::server::{Gathering, Observation};
 
 use super::budget::Budget;
 use super::commands::state::State as CommandState;
@@ -94,15 +94,24 @@ impl Context {
         self.inspector.lock().unwrap_or_else(PoisonError::into_inner).clone().ok_or(Unavailable::Starting)
     }
 
+    /// Like [`Self::gather`], for a caller that needs no list of connections, sessions or watches.
+    pub(super) async fn observe<T: Send + 'static>(
+        &self,
+        command: FourLetterCommand,
+        render: impl FnOnce(Observation) -> T + Send + 'static,
+    ) -> Result<T, Unavailable> {
+        self.gather(command, |gathering| render(gathering.finish())).await
+    }
+
     /// Collects the status that `command` needs, and passes it to `render`. The status is always fresh: it never dates
     /// from before this call. `render` runs on a worker thread, so it may block or be slow.
     ///
     /// Calls with the same `command` run one at a time, with a pause between them. This bounds their memory and CPU
     /// use.
-    pub(super) async fn observe<T: Send + 'static>(
+    pub(super) async fn gather<T: Send + 'static>(
         &self,
         command: FourLetterCommand,
-        render: impl FnOnce(Observation) -> T + Send + 'static,
+        render: impl FnOnce(Gathering) -> T + Send + 'static,
     ) -> Result<T, Unavailable> {
         let turn = async {
             let own = self.queue(command).lock_owned().await;
@@ -112,8 +121,8 @@ impl Context {
         let pause_max = if is_listing(command) { LISTING_PAUSE_MAX } else { PAUSE_MAX };
         let inspector = self.inspector()?;
         let (reply, answer) = tokio::sync::oneshot::channel();
-        // Do the work in a separate task, which holds the queue's lock (`turn`) until the pause has ended. If `observe`
-        // held the lock itself, an HTTP client that disconnects would cancel `observe` and release the lock early. The
+        // Do the work in a separate task, which holds the queue's lock (`turn`) until the pause has ended. If `gather`
+        // held the lock itself, an HTTP client that disconnects would cancel `gather` and release the lock early. The
         // next call would then start without the pause.
         tokio::spawn(async move {
             let begun = clock::now();
@@ -121,14 +130,7 @@ impl Context {
             let pause = sleep((clock::now().since(begun) * PAUSE_FACTOR).min(pause_max));
             let result = match gathering.unwrap_or(Err(Unavailable::Unresponsive)) {
                 Ok(gathering) => {
-                    let worker = tokio::task::spawn_blocking(move || {
-                        if gathering.is_too_large() {
-                            Err(Unavailable::TooLarge)
-                        } else {
-                            Ok(render(gathering.finish()))
-                        }
-                    });
-                    worker.await.unwrap_or(Err(Unavailable::Stopping))
+                    tokio::task::spawn_blocking(|| render(gathering)).await.map_err(|_| Unavailable::Stopping)
                 }
                 Err(reason) => Err(reason),
             };

@@ -15,7 +15,7 @@ use zoo_runtime::server::Observation;
 /// The state that lasts from one scrape to the next.
 pub(super) struct Exporter {
     window: Mutex<Window>,
-    memory: Option<Memory>,
+    memory: Memory,
     /// When the process started. `None` if the `process_*` metrics are disabled.
     started: Option<WallTime>,
 }
@@ -67,7 +67,7 @@ impl Exporter {
             let (virtual_bytes, resident_bytes) = memory::virtual_and_resident().unzip();
             Process { started, cpu_time: process::cpu_time(), virtual_bytes, resident_bytes }
         });
-        let facts = Facts { progress, process, disks, memory_limit: self.memory.as_ref().map(Memory::most) };
+        let facts = Facts { progress, process, disks, memory_limit: Some(self.memory.most()) };
         let families = prometheus::families(status, &facts, &self.window(), clock::now());
         format.encode(&families)
     }

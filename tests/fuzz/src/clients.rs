@@ -308,7 +308,12 @@ impl World {
     }
 
     fn read(&mut self, slot: usize, session: SessionId, header: RequestHeader, body: &[u8]) {
-        let asker = Asker { watcher: Watcher(slot as u32), session, identities: &self.connections[slot].identities };
+        let asker = Asker {
+            watcher: Watcher(slot as u32),
+            session,
+            identities: &self.connections[slot].identities,
+            list_bytes_max: usize::MAX,
+        };
         let mut out = Vec::new();
         let (view, options) = (self.pipeline.view(), &self.pipeline.options().auth);
         let err = answer(view, options, &mut self.watches, &asker, header.xid, header.op, body, &mut out);

@@ -109,7 +109,12 @@ impl Bench {
         let xid = Xid(self.xid);
         let (mut log, mut reply, mut changes) = (Vec::new(), Vec::new(), Vec::new());
         let done = if read::is_read(op) {
-            let asker = Asker { watcher: Watcher(0), session: self.session, identities: &self.identities };
+            let asker = Asker {
+                watcher: Watcher(0),
+                session: self.session,
+                identities: &self.identities,
+                list_bytes_max: usize::MAX,
+            };
             let options = &self.pipeline.options().auth;
             let err = answer(self.pipeline.view(), options, &mut self.watches, &asker, xid, op, body, &mut reply);
             Done { zxid: self.pipeline.zxid(), err, logged: false, close: false, ended: None }

@@ -291,7 +291,12 @@ fn set_watches_catches_up() {
     let mut body = Vec::new();
     request.encode(&mut body);
     let mut out = Vec::new();
-    let asker = Asker { watcher: Watcher(0), session: bench.session, identities: &bench.identities };
+    let asker = Asker {
+        watcher: Watcher(0),
+        session: bench.session,
+        identities: &bench.identities,
+        list_bytes_max: usize::MAX,
+    };
     let options = auth::Options::default();
     let view = bench.pipeline.view();
     let watches = &mut bench.watches;
@@ -381,7 +386,12 @@ fn a_request_whose_long_watch_is_refused_fails() {
     };
     for (persistent, err) in [(vec!["/p".into()], ErrorCode::OK), (vec![long(19).into()], ErrorCode::BAD_ARGUMENTS)] {
         let mut out = Vec::new();
-        let asker = Asker { watcher: Watcher(0), session: bench.session, identities: &bench.identities };
+        let asker = Asker {
+            watcher: Watcher(0),
+            session: bench.session,
+            identities: &bench.identities,
+            list_bytes_max: usize::MAX,
+        };
         let (view, options) = (bench.pipeline.view(), auth::Options::default());
         let mut body = Vec::new();
         request(persistent).encode(&mut body);

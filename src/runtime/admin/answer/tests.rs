@@ -132,6 +132,7 @@ fn status() -> Status {
             ephemerals: BTreeMap::from([(SESSION, paths(&["/e1", "/e2"]))]),
         },
         watches: BTreeMap::from([(SESSION, paths(&["/e1", "/e2", "/none"])), (SessionId(0x2), paths(&["/e1"]))]),
+        watch_summary: WatchSummary { watchers: 2, paths: 3, watches: 4 },
         monitor: monitor(),
         ensemble: None,
         data_dir_bytes: 67_109_337,
@@ -418,7 +419,7 @@ fn each_command_uses_only_the_status_fields_it_declares() {
             part.sessions = empty.sessions;
         }
         if !needs.watches {
-            part.watches = empty.watches;
+            (part.watches, part.watch_summary) = (empty.watches, empty.watch_summary);
         }
         if !needs.monitor {
             part.monitor = empty.monitor;

@@ -42,14 +42,11 @@ impl Inspector {
     /// # Errors
     /// If the server is stopping, or if a shard's inbox is full.
     pub async fn survey(&self, survey: &Survey) -> Result<Findings, Unavailable> {
-        let mut all = Findings::default();
+        let mut all = Findings::new(self.shared.listings.begin());
         for shard in self.shards.iter() {
             let (reply, answer) = oneshot::channel();
-            send(shard, ToShardInbox::Survey(survey.clone(), reply))?;
-            let mut findings = answer.await.map_err(|_| Unavailable::Stopping)?;
-            all.connections.append(&mut findings.connections);
-            all.paths.append(&mut findings.paths);
-            all.is_partial |= findings.is_partial;
+            send(shard, ToShardInbox::Survey(survey.clone(), Box::new(all), reply))?;
+            all = answer.await.map_err(|_| Unavailable::Stopping)?;
         }
         Ok(all)
     }

@@ -52,6 +52,7 @@ pub(super) struct Wiring {
     /// Detects log operations that hang for longer than `sync_warning`.
     pub(super) disk_watch: Arc<DiskWatch>,
     pub(super) sync_warning: Duration,
+    pub(super) memory: Memory,
     /// Whether to collect the metrics that only `mntr` and the HTTP interfaces report.
     pub(super) is_monitored: bool,
     /// The queue of the audit log, if it is enabled.
@@ -113,7 +114,7 @@ struct Shell {
     output: Output,
     disk_watch: Arc<DiskWatch>,
     hangs: HangWatch,
-    memory: Option<Memory>,
+    memory: Memory,
     shift: Shift,
     /// When the current turn began.
     woken: Instant,
@@ -165,7 +166,7 @@ impl Shell {
             output,
             disk_watch: wiring.disk_watch,
             hangs: HangWatch::new(wiring.sync_warning),
-            memory: Memory::find(),
+            memory: wiring.memory,
             shift: Shift::default(),
             woken: started,
             tick,
@@ -265,9 +266,9 @@ impl Shell {
     /// Periodically measures memory usage, checks for a hung disk and sends a timer tick to the log thread.
     fn watch_resources(&mut self, now: Now) {
         let is_due = now.instant >= self.next_log_tick;
-        if (is_due || self.replica.wants_memory_measured())
-            && let Some(usage) = self.memory.as_ref().and_then(Memory::usage)
-        {
+        if is_due || self.replica.wants_memory_measured() {
+            let usage = self.memory.usage();
+            self.output.shared.listings.fit_into(usage);
             self.replica.measured_memory(now, usage.used, usage.most);
         }
         if !is_due {

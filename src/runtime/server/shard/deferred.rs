@@ -7,6 +7,8 @@
 //!
 //! Later responses never overtake these events, because recording an event already fixes its position in the
 //! connection's output.
+//!
+//! Connections share the long output of a four-letter command in the same way.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -14,6 +16,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use zoo_core::pipeline::{auth, may_hear_under};
 use zoo_core::tree::{AclEntry, Change};
 use zoo_core::watch::{Events, positions};
@@ -90,6 +93,8 @@ enum Piece {
     Own(Vec<u8>),
     /// A shared block, and the set of its events that this connection has not handled yet.
     Shared(Rc<Block>, Events),
+    /// The unsent rest of a listing. Its memory counts towards the limit for listings.
+    Listing(Bytes),
 }
 
 /// Counts the watch events that a connection's task has copied to its output since it last yielded. `bytes` is their
@@ -156,6 +161,15 @@ pub(super) struct Deferred {
 }
 
 impl Deferred {
+    /// The output of a connection that gets `text` and nothing else.
+    pub(super) fn listing(text: Bytes) -> Box<Self> {
+        Box::new(Self { ready: Vec::new(), pieces: [Piece::Listing(text)].into(), own: 0, pinned: 0 })
+    }
+
+    pub(super) fn is_listing(&self) -> bool {
+        matches!(self.pieces.front(), Some(Piece::Listing(_)))
+    }
+
     /// Whether the connection's task may have to yield while it copies the queued watch events. The task yields after
     /// copying about `SLICE_BYTES`. This function estimates the size of the events from the size of their shared
     /// blocks, which is an upper bound.
@@ -214,6 +228,11 @@ impl Deferred {
                         break;
                     }
                     this.pinned -= block.bytes;
+                }
+                Piece::Listing(mut text) => {
+                    this.ready.extend_from_slice(&text.split_to(text.len().min(SLICE_BYTES)));
+                    this.pieces.extend((!text.is_empty()).then_some(Piece::Listing(text)));
+                    break;
                 }
             }
         }

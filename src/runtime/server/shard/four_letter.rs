@@ -10,25 +10,24 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::sync::oneshot;
 use zoo_core::ids::{ServerId, SessionId};
 use zoo_core::replica::message::{Ask, ConnectionId, Gathered, Part, Question, ShardItem};
 use zoo_core::time::{Instant, WallTime};
+use zoo_core::watch::Watcher;
 
 use crate::admin::status::{ConnectionSession, ConnectionStatus, MonitorStatus, ServerStatus, Status};
 use crate::admin::{self, FourLetterCommand};
 use crate::rt::executor::{spawn_local, yield_now};
 use crate::rt::{clock, limits};
-use crate::server::options::{About, ShardOptions};
+use crate::server::listings::{SMALL_BYTES_MAX, TooLarge};
+use crate::server::options::About;
 
 use super::connection::{Connection, Queued, Stage};
-use super::gathering::{Gathering, ShardPart, mode};
-use super::watch_list::WatchList;
+use super::deferred::Deferred;
+use super::gathering::{Gathering, Listed, ShardPart, mode};
 use super::{Shard, SharedCounts, State, ToShardInbox};
-
-/// The number of copies of a watch list that are in memory while it is formatted. All copies together must fit within
-/// the memory limit for unsent responses. So the maximum size of a list is that limit divided by this number.
-const LISTING_COPIES: usize = 4;
 
 /// Whether the command's output must be built on a helper thread.
 fn takes_long(command: FourLetterCommand) -> bool {
@@ -50,7 +49,8 @@ fn question(command: FourLetterCommand) -> Option<Question> {
         FourLetterCommand::Srvr | FourLetterCommand::Mntr | FourLetterCommand::Hash => Some(Question::Stats),
         FourLetterCommand::Stat | FourLetterCommand::Cons => Some(Question::Connections),
         FourLetterCommand::Dump => Some(Question::Sessions),
-        FourLetterCommand::Wchs | FourLetterCommand::Wchc | FourLetterCommand::Wchp => Some(Question::Watches),
+        FourLetterCommand::Wchc | FourLetterCommand::Wchp => Some(Question::Watches),
+        FourLetterCommand::Wchs => Some(Question::WatchCounts),
         FourLetterCommand::Srst => Some(Question::ResetStats),
         FourLetterCommand::Crst => Some(Question::ResetConnections),
     }
@@ -59,7 +59,7 @@ fn question(command: FourLetterCommand) -> Option<Question> {
 impl Shard {
     /// Sends a four-letter command's output to every connection that waits for it. Yields after each connection,
     /// because the output may be long.
-    pub(super) fn tell_askers(self: &Rc<Self>, ticket: u32, text: String) {
+    pub(super) fn tell_askers(self: &Rc<Self>, ticket: u32, text: Bytes) {
         let askers = self.state.borrow_mut().end_command(self, ticket);
         let shard = self.clone();
         spawn_local(async move {
@@ -71,14 +71,23 @@ impl Shard {
         });
     }
 
-    /// Lists this shard's watches for `wchc`, `wchp` or `wchs`, and sends the list to the replica.
+    /// Lists or counts this shard's watches for `wchc`, `wchp` or `wchs`, and sends the result to the replica.
     pub(super) async fn tell_watches(self: Rc<Self>, ask: Ask) {
-        let mut watched = WatchList::default();
-        while self.state.borrow_mut().list_watches(&mut watched) {
+        let listed = self.list_watches(ask.question).await;
+        self.state.borrow_mut().send_part(ask, listed);
+        self.end_turn();
+    }
+
+    async fn list_watches(&self, question: Question) -> Result<Listed, TooLarge> {
+        let mut listed = Listed::new(self.shared.listings.begin());
+        loop {
+            let has_more = self.state.borrow_mut().list_some_watches(question, &mut listed);
+            listed.reservation.resize(listed.watched.bytes() + listed.counted.bytes())?;
+            if !has_more {
+                return Ok(listed);
+            }
             yield_now().await;
         }
-        self.state.borrow_mut().send_part(&self.options, ask, watched);
-        self.end_turn();
     }
 }
 
@@ -87,7 +96,7 @@ impl State {
     pub(super) fn handle_four_letter(&mut self, shard: &Shard, slot: u32, command: FourLetterCommand, argument: &[u8]) {
         self.stats.packets_received += 1;
         if !shard.options.whitelist.allows(command) {
-            self.reply_and_close(slot, &admin::answer_not_allowed(command));
+            self.reply_and_close(slot, &admin::answer_not_allowed(command).into());
             return;
         }
         if command == FourLetterCommand::Stmk
@@ -96,12 +105,12 @@ impl State {
             shard.shared.trace_mask.store(i64::from_be_bytes(mask), Ordering::Relaxed);
         }
         if let Some(text) = self.answer_at_once(shard, command) {
-            self.reply_and_close(slot, &text);
+            self.reply_and_close(slot, &text.into());
             return;
         }
         let connection = self.connections.get_mut(slot).expect("the connection being read exists");
         if !self.askers.add(command, connection.id) {
-            self.reply_and_close(slot, "");
+            self.reply_and_close(slot, &Bytes::new());
             return;
         }
         connection.stage = Stage::FourLetter;
@@ -126,7 +135,7 @@ impl State {
         let Some(ticket) = self.askers.begin(command) else { return };
         // The server may have stopped serving while these connections waited.
         if let Some(text) = self.answer_at_once(shard, command) {
-            self.reply_to_all(shard, ticket, &text);
+            self.reply_to_all(shard, ticket, &text.into());
             return;
         }
         self.gather(shard, command, ticket);
@@ -142,43 +151,46 @@ impl State {
 
     /// Completes one run of a four-letter command, identified by `ticket`. Sends the command's short output, `text`, to
     /// every connection that waits for this run.
-    fn reply_to_all(&mut self, shard: &Shard, ticket: u32, text: &str) {
+    fn reply_to_all(&mut self, shard: &Shard, ticket: u32, text: &Bytes) {
         self.end_command(shard, ticket).into_iter().for_each(|asker| self.reply_to(asker, text));
     }
 
-    /// Copies the next portion of the shard's watches into `watched`, and returns whether more remain.
-    fn list_watches(&mut self, watched: &mut WatchList) -> bool {
-        watched.add_slice(&self.watches, |watcher| Some(self.connections.get_mut(watcher.0)?.session))
+    /// Adds the next portion of the shard's watches to `listed`, and returns whether more remain.
+    fn list_some_watches(&mut self, question: Question, listed: &mut Listed) -> bool {
+        let session_of = |watcher: Watcher| Some(self.connections.get_mut(watcher.0)?.session);
+        match question {
+            Question::WatchCounts => {
+                listed.counted.add_slice(&self.watches, |path| self.version.hash(path), session_of)
+            }
+            _ => listed.watched.add_slice(&self.watches, session_of),
+        }
+    }
+
+    /// Copies the status of this shard's connections, if `question` asks for it.
+    pub(super) fn list_connections(&self, shard: &Shard, question: Question) -> Result<Listed, TooLarge> {
+        let mut listed = Listed::new(shard.shared.listings.begin());
+        if matches!(question, Question::Connections | Question::Sessions) {
+            let (now, wall) = (clock::now(), clock::wall());
+            let wall_of = |instant: Instant| WallTime(wall.0 + instant.since(now).as_millis() as i64);
+            let status = |(_, connection)| connection_status(connection, shard.options.sessionless_timeout, wall_of);
+            listed.connections = listed.reservation.collect(self.connections.iter().map(status))?;
+        }
+        Ok(listed)
     }
 
     /// Sends this shard's part of a query's answer to the replica.
-    pub(super) fn send_part(&mut self, options: &ShardOptions, ask: Ask, watched: WatchList) {
-        let part = self.part(options, ask.question, watched);
-        self.outgoing.items.push(ShardItem::Told(ask, part));
-    }
-
-    fn part(&mut self, options: &ShardOptions, question: Question, watched: WatchList) -> Part {
+    pub(super) fn send_part(&mut self, ask: Ask, listed: Result<Listed, TooLarge>) {
+        let question = ask.question;
         if question == Question::ResetConnections {
             self.connections.iter_mut().for_each(|(_, connection)| connection.stats = Default::default());
         }
-        let (now, wall) = (clock::now(), clock::wall());
-        let wall_of = |instant: Instant| WallTime(wall.0 + instant.since(now).as_millis() as i64);
-        let with_connections = matches!(question, Question::Connections | Question::Sessions);
-        let connections = if with_connections {
-            self.connections
-                .iter()
-                .map(|(_, connection)| connection_status(connection, options.sessionless_timeout, wall_of))
-                .collect()
-        } else {
-            Vec::new()
-        };
-        Part(Arc::new(ShardPart {
+        let part = ShardPart {
             stats: if question == Question::ResetStats { std::mem::take(&mut self.stats) } else { self.stats.clone() },
             outstanding: self.connections.iter().map(|(_, connection)| connection.queue().len() as u64).sum(),
             watches: self.watches.len() as u64,
-            connections,
-            watched,
-        }))
+            listed,
+        };
+        self.outgoing.items.push(ShardItem::Told(ask, Part(Arc::new(part))));
     }
 
     /// Builds the output of a four-letter command or an HTTP query, once all its data has been gathered.
@@ -205,7 +217,7 @@ impl State {
                 %error, command = command.name(),
                 "could not start a thread for a four-letter command, closing connection"
             );
-            self.reply_to_all(shard, ticket, "");
+            self.reply_to_all(shard, ticket, &Bytes::new());
         }
     }
 
@@ -231,8 +243,7 @@ impl State {
             standing: self.standing,
             is_serving: self.serves(&shard.options),
             since: self.since,
-            listing_bytes_max: shard.options.held_bytes_max.saturating_mul(shard.shared.by_shard.len())
-                / LISTING_COPIES,
+            listings: shard.shared.listings.clone(),
             gathered,
             about: shard.options.about.clone(),
             connections_rejected: shard.shared.rejected.load(Ordering::Relaxed),
@@ -274,9 +285,14 @@ impl State {
     }
 
     /// Sends `text`, then closes the connection.
-    fn reply_and_close(&mut self, slot: u32, text: &str) {
+    fn reply_and_close(&mut self, slot: u32, text: &Bytes) {
         if let Some(connection) = self.connections.get_mut(slot) {
-            connection.out.extend_from_slice(text.as_bytes());
+            // A short text counts as an unsent response. A long one is shared, and keeps its reservation until it is sent.
+            if text.len() <= SMALL_BYTES_MAX {
+                connection.out.extend_from_slice(text);
+            } else {
+                connection.deferred = Some(Deferred::listing(text.clone()));
+            }
             connection.stage = Stage::Ending;
             connection.wake_reader();
             Self::mark_dirty(connection, &mut self.dirty);
@@ -284,7 +300,7 @@ impl State {
     }
 
     /// Sends `text`, then closes the connection. Does nothing if the connection no longer exists.
-    fn reply_to(&mut self, id: ConnectionId, text: &str) {
+    fn reply_to(&mut self, id: ConnectionId, text: &Bytes) {
         if self.connection(id).is_some() {
             self.reply_and_close(id.slot, text);
         }

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use bytes::Bytes;
 use zoo_core::ids::Zxid;
 use zoo_core::replica::message::{EnsembleReport, Gathered, LearnerReport, ReplicaReport, Standing};
 use zoo_core::time::{Instant, WallTime};
@@ -12,15 +13,16 @@ use crate::admin::keyed::{self, Keyed};
 use crate::admin::recorded::Recorded;
 use crate::admin::status::{
     ConnectionStatus, EnsembleStatus, LeaderStatus, MemoryStatus, Mode, ObserverStatus, PacketCounts, ResponseBytes,
-    SessionStatus, Status,
+    Status,
 };
 use crate::admin::{self, FourLetterCommand};
 use crate::rt::{clock, process};
+use crate::server::listings::{CONNECTION_BYTES, ENTRY_BYTES, Listings, Reservation, TooLarge, path_bytes};
 use crate::server::options::About;
 
 use super::derived;
 use super::stats::ShardStats;
-use super::watch_list::WatchList;
+use super::watch_list::{WatchCount, WatchList};
 
 /// The data that one shard contributes to the response to a command.
 #[derive(Debug)]
@@ -28,8 +30,22 @@ pub(super) struct ShardPart {
     pub(super) stats: ShardStats,
     pub(super) outstanding: u64,
     pub(super) watches: u64,
+    pub(super) listed: Result<Listed, TooLarge>,
+}
+
+/// The lists that a shard has copied for a command. Those that the command does not need are empty.
+#[derive(Debug)]
+pub(super) struct Listed {
     pub(super) connections: Vec<ConnectionStatus>,
     pub(super) watched: WatchList,
+    pub(super) counted: WatchCount,
+    pub(super) reservation: Reservation,
+}
+
+impl Listed {
+    pub(super) fn new(reservation: Reservation) -> Self {
+        Self { connections: Vec::new(), watched: WatchList::default(), counted: WatchCount::default(), reservation }
+    }
 }
 
 /// The reports for one command, not yet merged. Merging can be slow, so this struct is designed to be sent to another
@@ -43,8 +59,7 @@ pub struct Gathering {
     pub(super) is_serving: bool,
     /// When the server took its current role.
     pub(super) since: Instant,
-    /// The size limit for a watch listing, in bytes. See [`Gathering::is_too_large`].
-    pub(super) listing_bytes_max: usize,
+    pub(super) listings: Arc<Listings>,
     /// The reports of the replica and all shards, if the command needs them.
     pub(super) gathered: Option<Arc<Gathered>>,
     pub(super) about: Arc<About>,
@@ -67,18 +82,28 @@ pub struct Observation {
     pub replica: Option<ReplicaReport>,
     /// Time since startup, milliseconds.
     pub uptime_ms: u64,
+    /// An empty reservation, for a caller that lists parts of the tree.
+    pub reservation: Reservation,
 }
 
 impl Gathering {
-    /// Whether the output would be so large that building it could exhaust the memory. A shard stores a watched path
-    /// once, but the output may repeat the path for every session that watches it. So the output can be thousands of
-    /// times larger than the watches themselves.
-    pub fn is_too_large(&self) -> bool {
-        let shards = self.gathered.iter().flat_map(|gathered| parts::<ShardPart>(gathered));
-        shards.map(|shard| shard.watched.expanded_bytes()).sum::<usize>() > self.listing_bytes_max
+    /// Merges the reports with their lists of connections, sessions and watches, and formats them. The result counts
+    /// towards the memory limit for listings until it is dropped. This may block on file access, and may take long.
+    ///
+    /// # Errors
+    /// [`TooLarge`], or the error of `format`.
+    pub fn render<E: From<TooLarge>>(
+        mut self,
+        format: impl FnOnce(Observation) -> Result<String, E>,
+    ) -> Result<Bytes, E> {
+        let mut reservation = self.listings.begin();
+        if let Some(gathered) = self.gathered.clone() {
+            self.add_lists(&gathered, &mut reservation)?;
+        }
+        Ok(reservation.keep_for(format(self.finish())?)?)
     }
 
-    /// Merges the reports. This may block on file access, and takes long if there are many connections or watches.
+    /// Merges the reports without their lists. This may block on file access.
     pub fn finish(mut self) -> Observation {
         self.read_files();
         let gathered = self.gathered.take();
@@ -87,14 +112,16 @@ impl Gathering {
         }
         self.add_http_figures();
         let uptime_ms = clock::now().since(self.about.started).as_millis() as u64;
-        let Self { status, version, standing, is_serving, .. } = self;
+        let Self { status, version, standing, is_serving, listings, .. } = self;
         let replica = gathered.map(|gathered| Arc::unwrap_or_clone(gathered).replica);
-        Observation { status, version, standing, is_serving, replica, uptime_ms }
+        Observation { status, version, standing, is_serving, replica, uptime_ms, reservation: listings.begin() }
     }
 
-    /// The output of the four-letter command. This may block, like [`Gathering::finish`].
-    pub(super) fn into_text(self) -> String {
-        admin::answer(self.command, &self.finish().status)
+    /// The output of the four-letter command. This may block, like [`Gathering::render`].
+    pub(super) fn into_text(self) -> Bytes {
+        let command = self.command;
+        let text = self.render(|observation| Ok(admin::answer(command, &observation.status)));
+        text.unwrap_or_else(|TooLarge| admin::answer_too_large(command).into())
     }
 
     /// Adds the metrics of the HTTP interfaces to `mntr`. `srst` does not reset these metrics, because Prometheus's
@@ -115,7 +142,7 @@ impl Gathering {
             total_mb: resident >> 20,
         };
         if needs.memory {
-            self.status.memory = process::memory().map(memory);
+            self.status.memory = Some(memory(process::memory()));
         }
         if needs.dir_bytes {
             self.status.data_dir_bytes = process::folder_bytes(&self.about.data_folder);
@@ -138,12 +165,6 @@ impl Gathering {
             stats.response_bytes = ResponseBytes::merge(stats.response_bytes, part.stats.response_bytes);
             status.server.outstanding += part.outstanding;
             status.monitor.watches += part.watches;
-            status.connections.extend(part.connections.iter().cloned());
-            for (path, sessions) in part.watched.iter() {
-                for session in sessions {
-                    status.watches.entry(*session).or_default().insert(path.to_owned());
-                }
-            }
         }
         status.server.packets_received = stats.packets_received;
         status.server.packets_sent = stats.packets_sent;
@@ -176,23 +197,42 @@ impl Gathering {
             }
             status.ensemble = Some(ensemble_status(ensemble, &gathered.replica, self.since));
         }
-        if command == FourLetterCommand::Dump {
-            self.status.sessions = self.session_status(gathered);
-        }
     }
 
-    fn session_status(&self, gathered: &Gathered) -> SessionStatus {
+    /// Copies the lists into the status. First reserves the memory that copying and formatting them will take.
+    fn add_lists(&mut self, gathered: &Gathered, reservation: &mut Reservation) -> Result<(), TooLarge> {
+        let shards = parts::<ShardPart>(gathered).map(|part| part.listed.as_ref().map_err(|error| *error));
+        let shards = shards.collect::<Result<Vec<_>, _>>()?;
+        let connections = || shards.iter().flat_map(|shard| &shard.connections);
+        let watched = || shards.iter().flat_map(|shard| shard.watched.iter());
+        let is_dump = self.command == FourLetterCommand::Dump;
+        let owners = || self.version.ephemeral_sessions().take_while(|_| is_dump);
+
+        // A shard stores a watched path once, but the output may repeat it for every session that watches it.
+        let watch_bytes = watched().map(|(path, sessions)| ENTRY_BYTES + path_bytes(path) * sessions.len());
+        let ephemeral_bytes = owners().flat_map(|session| self.version.ephemerals(session)).map(path_bytes);
+        let sessions = gathered.replica.sessions.len() + owners().count();
+        let other_bytes = connections().count() * CONNECTION_BYTES + sessions * ENTRY_BYTES;
+        // Reserve path by path, so that a refusal does not take the time of reading all paths.
+        watch_bytes.chain(ephemeral_bytes).chain([other_bytes]).try_for_each(|bytes| reservation.grow(bytes))?;
+
+        let status = &mut self.status;
+        status.connections = connections().cloned().collect();
+        for (path, sessions) in watched() {
+            for session in sessions {
+                status.watches.entry(*session).or_default().insert(path.to_owned());
+            }
+        }
+        status.watch_summary = WatchCount::summary(&shards.iter().map(|shard| &shard.counted).collect::<Vec<_>>());
         let wall = clock::wall();
-        let mut status = SessionStatus::default();
         for session in &gathered.replica.sessions {
             let at = WallTime(wall.0 + session.expires_in_ms as i64);
-            status.expiring.entry(at).or_default().insert(session.session);
+            status.sessions.expiring.entry(at).or_default().insert(session.session);
         }
-        for session in self.version.ephemeral_sessions() {
-            let paths = self.version.ephemerals(session).map(str::to_owned).collect();
-            status.ephemerals.insert(session, paths);
+        for session in owners() {
+            status.sessions.ephemerals.insert(session, self.version.ephemerals(session).map(str::to_owned).collect());
         }
-        status
+        Ok(())
     }
 }
 

@@ -63,7 +63,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::sync::{Semaphore, oneshot};
+use zoo_core::ids::SessionId;
 use zoo_core::pipeline::auth;
 use zoo_core::quorum::Membership;
 use zoo_core::replica::message::{ConnectionId, Question, ShardBatch, ShardItem, Standing, ToShard};
@@ -81,6 +83,7 @@ use crate::rt::executor::{sleep, spawn_local, waiting};
 use crate::rt::inbox::{Closed, Receiver, Sender};
 use crate::rt::listener::Accepted;
 
+use super::listings::Listings;
 use super::messages::ToReplicaInbox;
 use super::options::ShardOptions;
 pub(super) use super::per_address::Door;
@@ -103,7 +106,6 @@ use slots::Slots;
 use stats::ShardStats;
 pub use survey::{Findings, Survey};
 use turn::Turn;
-use watch_list::WatchList;
 
 /// Size of a frame's length prefix. Apache's size metrics exclude it.
 const LENGTH_FIELD_LEN: usize = 4;
@@ -131,13 +133,14 @@ pub(super) enum ToShardInbox {
     /// A connection from the web console, with the identities that its user has proved. The connection did not come
     /// through the acceptor, so the shard must add it to the connection counts.
     Authenticated(Accepted, Vec<Id<'static>>),
-    /// The web console's request to inspect this shard (see `Survey`), and the channel for the result.
-    Survey(Survey, oneshot::Sender<Findings>),
+    /// The web console's request to inspect this shard (see `Survey`), the findings of the previous shards, and the
+    /// channel for the result.
+    Survey(Survey, Box<Findings>, oneshot::Sender<Findings>),
     /// The lease was renewed while connections waited for it.
     LeaseRenewed,
     /// The output of a four-letter command, from a helper thread. The number is the ticket that identifies this run of
     /// the command.
-    Text(u32, String),
+    Text(u32, Bytes),
     /// A query of the HTTP interfaces, and the channel for its result.
     Inspect(FourLetterCommand, oneshot::Sender<Gathering>),
 }
@@ -165,6 +168,8 @@ pub(super) struct SharedCounts {
     pub(super) held: Arc<AtomicUsize>,
     /// The memory that each shard's watches use, in bytes, as last reported by that shard.
     pub(super) watch_bytes: Vec<AtomicUsize>,
+    /// The memory of listings.
+    pub(super) listings: Arc<Listings>,
     /// The lease, which says until when the shards may answer clients.
     pub(super) lease: Lease,
     /// The open client ports.
@@ -347,7 +352,7 @@ impl Shard {
                     self.shared.entered(usize::from(self.number));
                     self.clone().adopt(accepted, Door::Plain, identities);
                 }
-                ToShardInbox::Survey(survey, reply) => self.clone().survey(survey, reply),
+                ToShardInbox::Survey(survey, findings, reply) => self.clone().survey(survey, *findings, reply),
                 ToShardInbox::Replica(message) => self.hear(message),
                 ToShardInbox::LeaseRenewed => self.lease_renewed(clock::now()),
                 ToShardInbox::Text(ticket, text) => self.tell_askers(ticket, text),
@@ -421,10 +426,10 @@ impl Shard {
             ToShard::Published(_) => state.waiting_for_version.drain(..).for_each(Waker::wake),
             ToShard::Displaced(connection) => state.close_at_once(connection),
             ToShard::Left(connection) => state.leave(connection, clock::now()),
-            ToShard::Tell(ask) if ask.question == Question::Watches => {
+            ToShard::Tell(ask) if matches!(ask.question, Question::Watches | Question::WatchCounts) => {
                 spawn_local(self.clone().tell_watches(ask));
             }
-            ToShard::Tell(ask) => state.send_part(&self.options, ask, WatchList::default()),
+            ToShard::Tell(ask) => state.send_part(ask, state.list_connections(self, ask.question)),
             ToShard::Answer(ask, gathered) => state.answer_command(self, ask.ticket, Some(gathered)),
             ToShard::Standing(standing, version) => {
                 state.stand(standing, version);
@@ -648,8 +653,10 @@ impl State {
     /// that has the most unsent output and unhandled input.
     fn shed(&mut self, options: &ShardOptions) {
         while self.load.is_too_much() {
-            // Skip connections that are already closing, because they will release their backlog anyway.
-            let staying = self.connections.iter_mut().filter(|(_, connection)| connection.stage != Stage::Ending);
+            // Skip connections that are already closing, because they will release their backlog anyway. Four-letter
+            // commands are an exception: all their output is sent while they close, so it would displace sessions.
+            let may_close = |own: &Connection| own.stage != Stage::Ending || own.session == SessionId::NONE;
+            let staying = self.connections.iter_mut().filter(|(_, connection)| may_close(connection));
             let held = staying.map(|(_, connection)| {
                 connection.book_held();
                 (connection.backlog(), connection)

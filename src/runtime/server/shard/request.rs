@@ -24,7 +24,7 @@ use zoo_core::latency;
 
 use super::LENGTH_FIELD_LEN;
 use super::ahead::look_ahead;
-use super::connection::{Connection, Queued, Stage};
+use super::connection::{Connection, OUT_MAX_BYTES, Queued, Stage};
 use super::identities::TooMany;
 use super::received::Received;
 use super::rounds::{OVERRUN_MAX, Rounds, large_len, round_cost};
@@ -198,6 +198,12 @@ fn wait_for_turn(
     None
 }
 
+/// The size limit for a list of children or ephemerals. All shards may build one at the same time, so the limit is a
+/// shard's share of the memory for unsent responses.
+fn list_bytes_max(options: &ShardOptions) -> usize {
+    options.held_bytes_max.clamp(read::MULTI_READ_BYTES_MAX, OUT_MAX_BYTES)
+}
+
 /// The opcode of a frame; `None` if the header is malformed.
 fn op_of(frame: &[u8]) -> Option<OpCode> {
     RequestHeader::decode(&mut Reader::new(frame)).ok().map(|header| header.op)
@@ -328,6 +334,7 @@ impl State {
             watcher: Self::watcher(slot),
             session: connection.session,
             identities: &connection.identities,
+            list_bytes_max: list_bytes_max(options),
         };
         let (watches, out) = (&mut self.watches, &mut connection.out);
         let start = out.len();
@@ -386,6 +393,7 @@ impl State {
                 watcher: Self::watcher(slot),
                 session: connection.session,
                 identities: &connection.identities,
+                list_bytes_max: list_bytes_max(options),
             };
             read::send_withheld(&self.version, &options.auth, &mut self.watches, &asker, &mut connection.out);
             Self::mark_dirty(connection, &mut self.dirty);

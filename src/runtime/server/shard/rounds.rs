@@ -194,7 +194,9 @@ pub(super) fn large_len(view: &View, frame: &[u8]) -> Option<usize> {
     let znode = view.znode(path)?;
     match header.op {
         OpCode::GET_DATA => znode.data().map(<[u8]>::len).filter(|len| *len >= LARGE_DATA),
-        _ => Some(znode.num_children()).filter(|count| *count >= LARGE_CHILDREN).map(|count| count * CHILD_BYTES),
+        _ if znode.num_children() >= LARGE_CHILDREN => Some(znode.num_children() * CHILD_BYTES),
+        // A single name can be as long as a request.
+        _ => Some(znode.children().map(str::len).sum()).filter(|len| *len >= LARGE_DATA),
     }
 }
 

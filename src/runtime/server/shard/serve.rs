@@ -232,13 +232,20 @@ impl Shard {
 
     /// Waits for the last response to be sent, then releases the connection's resources.
     async fn end(self: Rc<Self>, slot: u32, stream: &Stream, door: Door) {
+        let mut is_listing = false;
         if let Some(own) = self.state.borrow_mut().connections.get_mut(slot).filter(|own| own.stage == Stage::Ending) {
+            is_listing = own.deferred.as_ref().is_some_and(|deferred| deferred.is_listing());
             // Release the queued requests now. Otherwise they would count against the shard's limits while a slow
             // client reads its output.
             own.abandon_queue();
             own.note_input_freed();
         }
-        let _ = timeout(self.options.drain_timeout, self.output_sent(slot)).await;
+        if is_listing {
+            // A long listing may take long to send. If the client stops reading, it is closed like any silent client.
+            self.output_sent(slot).await;
+        } else {
+            let _ = timeout(self.options.drain_timeout, self.output_sent(slot)).await;
+        }
         while !self.state.borrow_mut().watches.drop_some(State::watcher(slot), WATCHES_AT_ONCE) {
             yield_now().await;
         }

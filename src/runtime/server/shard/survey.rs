@@ -14,6 +14,7 @@ use super::four_letter::connection_status;
 use super::{Shard, State};
 use crate::admin::status::ConnectionStatus;
 use crate::rt::executor::{spawn_local, yield_now};
+use crate::server::listings::{CONNECTION_BYTES, ENTRY_BYTES, Reservation};
 
 /// How much work a survey does in one slice, before it yields to other tasks. One unit of work is roughly the cost of
 /// copying a short path. A slice takes about 0.1 ms.
@@ -36,29 +37,43 @@ pub enum Survey {
     WatchesOf(SessionId),
 }
 
-/// The result of a [`Survey`] on one shard.
-#[derive(Debug, Default)]
+/// The result of a [`Survey`]. The shards add to it one after another.
+#[derive(Debug)]
 pub struct Findings {
     /// Each connection, with the number of paths that it watches.
     pub connections: Vec<(ConnectionStatus, u32)>,
     /// Watched paths, in no particular order. A path may occur more than once.
     pub paths: Vec<(Box<str>, WatchCounts)>,
-    /// Whether paths were left out because there are too many.
+    /// Whether paths or connections were left out because there are too many.
     pub is_partial: bool,
+    /// The memory of the findings, and of sorting and merging them.
+    pub reservation: Reservation,
+}
+
+impl Findings {
+    pub(in crate::server) const fn new(reservation: Reservation) -> Self {
+        Self { connections: Vec::new(), paths: Vec::new(), is_partial: false, reservation }
+    }
+
+    /// Reserves memory for one more finding. Returns `None` if the survey must end.
+    fn reserve(&mut self, bytes: usize) -> Option<()> {
+        self.reservation.grow(bytes).inspect_err(|_| self.is_partial = true).ok()
+    }
 }
 
 impl Shard {
     /// Starts a task that lists the connections or watches that `survey` asks for, and sends the result to `reply`.
-    pub(super) fn survey(self: Rc<Self>, survey: Survey, reply: oneshot::Sender<Findings>) {
+    pub(super) fn survey(self: Rc<Self>, survey: Survey, mut findings: Findings, reply: oneshot::Sender<Findings>) {
         spawn_local(async move {
-            let findings = match survey {
-                Survey::Connections => self.list_connections().await,
-                Survey::Watches(text) => self.list_paths(None, &text).await,
-                Survey::WatchesOf(session) => match self.watcher_of(session).await {
-                    Some(watcher) => self.list_paths(Some(watcher), "").await,
-                    None => Findings::default(),
-                },
-            };
+            match survey {
+                Survey::Connections => self.list_connections(&mut findings).await,
+                Survey::Watches(text) => self.list_paths(&mut findings, None, &text).await,
+                Survey::WatchesOf(session) => {
+                    if let Some(watcher) = self.watcher_of(session).await {
+                        self.list_paths(&mut findings, Some(watcher), "").await;
+                    }
+                }
+            }
             // The send fails if the query has timed out.
             let _ = reply.send(findings);
         });
@@ -78,10 +93,10 @@ impl Shard {
         }
     }
 
-    async fn list_connections(&self) -> Findings {
-        let mut findings = Findings::default();
+    async fn list_connections(&self, findings: &mut Findings) {
         self.in_slices(|state, slot| {
             if let Some(connection) = state.connections.get_mut(slot) {
+                findings.reserve(CONNECTION_BYTES)?;
                 let status = connection_status(connection, self.options.sessionless_timeout, |_| WallTime(0));
                 let watched = state.watches.path_count_of(State::watcher(slot));
                 findings.connections.push((ConnectionStatus { expires: None, ..status }, watched));
@@ -89,7 +104,6 @@ impl Shard {
             state.connections.has_slot(slot).then_some(2)
         })
         .await;
-        findings
     }
 
     async fn watcher_of(&self, session: SessionId) -> Option<Watcher> {
@@ -104,8 +118,7 @@ impl Shard {
         found
     }
 
-    async fn list_paths(&self, watcher: Option<Watcher>, text: &str) -> Findings {
-        let mut findings = Findings::default();
+    async fn list_paths(&self, findings: &mut Findings, watcher: Option<Watcher>, text: &str) {
         let mut room = PATH_BYTES_MAX / self.shared.by_shard.len();
         self.in_slices(|state, index| {
             let (path, counts) = match watcher {
@@ -114,13 +127,13 @@ impl Shard {
             };
             if counts.total() > 0 && path.contains(text) {
                 let left = room.checked_sub(path.len() + PATH_OVERHEAD_BYTES);
-                findings.is_partial = left.is_none();
+                findings.is_partial |= left.is_none();
                 room = left?;
+                findings.reserve(path.len() + ENTRY_BYTES)?;
                 findings.paths.push((path.into(), counts));
             }
             Some(1 + (path.len() + counts.total() as usize) / 64)
         })
         .await;
-        findings
     }
 }

@@ -1,14 +1,13 @@
-//! A copy of a shard's data watches, for `wchc`, `wchp` and `wchs`. A shard can have millions of watches, so it copies
-//! them in slices and serves its clients between the slices.
+//! A copy of a shard's data watches for `wchc` and `wchp`, and their count for `wchs`. A shard can have millions of
+//! watches, so it visits them in slices and serves its clients between the slices.
+
+use std::collections::BTreeSet;
 
 use zoo_core::ids::SessionId;
-use zoo_core::watch::{WatchTable, Watcher};
+use zoo_core::watch::{WatchSummary, WatchTable, Watcher};
 
 /// The amount of work in one slice, in the units of [`WatchTable::list_some`]. A slice takes well under a millisecond.
 const SLICE_WORK: usize = 4096;
-
-/// The approximate memory use of one formatted watch in bytes, not counting its path.
-const ENTRY_BYTES: usize = 64;
 
 /// A list of watched paths and their sessions, packed into only three allocations. The shard's thread builds the list,
 /// but another thread frees it. With many small allocations, that other thread would keep the shard's allocator locked.
@@ -43,16 +42,63 @@ impl WatchList {
         starts.zip(&self.ends).map(|(start, end)| (&self.text[start.0..end.0], &self.sessions[start.1..end.1]))
     }
 
-    /// Estimates the size in bytes of a listing that prints each path once for every session that watches it.
-    pub(super) fn expanded_bytes(&self) -> usize {
-        self.iter().map(|(path, sessions)| (path.len() + ENTRY_BYTES) * sessions.len()).sum()
+    /// An upper bound of the list's memory. Its vectors may be half empty.
+    pub(super) fn bytes(&self) -> usize {
+        2 * (self.text.len() + size_of_val(&*self.sessions) + size_of_val(&*self.ends))
+    }
+}
+
+/// Counts a shard's data watches. Several shards may watch the same path, so the count keeps a hash of each path.
+#[derive(Debug, Default)]
+pub(super) struct WatchCount {
+    hashes: Vec<u64>,
+    sessions: BTreeSet<SessionId>,
+    watches: usize,
+    position: usize,
+}
+
+impl WatchCount {
+    /// Counts the next slice of the watch table, and returns whether more slices remain. All shards must use the same
+    /// `hash`.
+    pub(super) fn add_slice(
+        &mut self,
+        table: &WatchTable,
+        hash: impl Fn(&[u8]) -> u64,
+        mut session_of: impl FnMut(Watcher) -> Option<SessionId>,
+    ) -> bool {
+        let next = table.list_some(self.position, SLICE_WORK, |path, watchers| {
+            self.hashes.push(hash(path.as_bytes()));
+            for session in watchers.filter_map(&mut session_of) {
+                self.sessions.insert(session);
+                self.watches += 1;
+            }
+        });
+        next.inspect(|next| self.position = *next).is_some()
+    }
+
+    /// An upper bound of the memory of this count, and of its copy in [`Self::summary`].
+    pub(super) fn bytes(&self) -> usize {
+        4 * (self.hashes.len() + self.sessions.len()) * size_of::<u64>()
+    }
+
+    /// Merges the counts of all shards.
+    pub(super) fn summary(counts: &[&Self]) -> WatchSummary {
+        fn distinct<'a, T: Copy + Ord + 'a>(values: impl Iterator<Item = &'a T>) -> usize {
+            let mut values: Vec<T> = values.copied().collect();
+            values.sort_unstable();
+            values.dedup();
+            values.len()
+        }
+        WatchSummary {
+            watchers: distinct(counts.iter().flat_map(|count| &count.sessions)),
+            paths: distinct(counts.iter().flat_map(|count| &count.hashes)),
+            watches: counts.iter().map(|count| count.watches).sum(),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use zoo_core::watch::{WatchKind, WatcherType};
 
     use super::*;

@@ -132,7 +132,7 @@ fn defaults() {
     assert_eq!((storage.snap_count, storage.snap_log_bytes), (100_000, Some(4 << 30)));
     assert_eq!(storage.segment_bytes, 64 << 20);
     assert_eq!(storage.autopurge, Autopurge { retain: 3, when: PurgeWhen::AfterSnapshot });
-    assert_eq!(cores, Cores { shards: vec![1, 2, 3], replica: 0, log: 0, spin_us: 0 });
+    assert_eq!(cores, Cores { shards: vec![1, 2, 3], replica: 0, log: 0, spin_us: 0, is_pinned: true });
     assert_eq!(my_id, None);
 }
 
@@ -149,7 +149,7 @@ fn every_supported_key_takes_effect() {
          zookeeper.znode.container.maxNeverUsedIntervalMs=13\ndatadir.autocreate=false\nforceSync=no\nfsync.warningthresholdms=14\n\
          snapCount=15\nsnapshot.trust.empty=true\nsnapSizeLimitInKb=16\npreAllocSize=128\ntxnLogSizeLimitInKb=1700\n\
          autopurge.snapRetainCount=5\nautopurge.purgeInterval=2\nreadonlymode.enabled=true\nzoo.shards=2\n\
-         zoo.shard.cores=2-3\nzoo.replica.core=1\nzoo.log.core=0\nzoo.spin=5\nzoo.io=epoll\nzoo.sessionPasswords=apache\n\
+         zoo.shard.cores=2-3\nzoo.replica.core=1\nzoo.log.core=0\nzoo.spin=5\nzoo.pin=auto\nzoo.io=epoll\nzoo.sessionPasswords=apache\n\
          enforce.auth.enabled=true\nenforce.auth.schemes=digest, ip",
     );
     let Config { client, session, access, tree, storage, cores, .. } = zoo.load().unwrap();
@@ -206,7 +206,7 @@ fn every_supported_key_takes_effect() {
             autopurge: Autopurge { retain: 5, when: PurgeWhen::EveryMs(7_200_000) },
         }
     );
-    assert_eq!(cores, Cores { shards: vec![2, 3], replica: 1, log: 0, spin_us: 5 });
+    assert_eq!(cores, Cores { shards: vec![2, 3], replica: 1, log: 0, spin_us: 5, is_pinned: true });
 }
 
 #[test]

@@ -8,7 +8,7 @@ use zoo_runtime::admin::json::Fields;
 use zoo_runtime::admin::{Status, report};
 use zoo_runtime::fields;
 use zoo_runtime::rt::{clock, process};
-use zoo_runtime::server::{Observation, backup};
+use zoo_runtime::server::{Gathering, Observation, backup};
 
 use super::reply::{self, check_serving};
 use crate::http::context::Context;
@@ -22,7 +22,7 @@ pub(super) async fn run(context: &Arc<Context>, command: Command, request: Reque
     }
     let shared = context.clone();
     let render = move |observation| check_serving(command, &observation).map(|()| body(&shared, command, observation));
-    Ok(reply::ok(context.observe(command.four_letter(), render).await??))
+    Ok(reply::ok(context.gather(command.four_letter(), |gathering: Gathering| gathering.render(render)).await??))
 }
 
 fn set_trace_mask(context: &Context, text: Option<&str>) -> reply::Result {

@@ -1,10 +1,12 @@
 //! The HTTP responses of the admin commands.
 
+use bytes::Bytes;
 use hyper::StatusCode;
 use zoo_core::replica::message::Standing;
 use zoo_runtime::admin::command::{self, Command, NOT_SERVING};
 use zoo_runtime::server::Observation;
 use zoo_runtime::server::inspector::Unavailable;
+use zoo_runtime::server::listings::TooLarge;
 
 use crate::http::exchange::{JSON, Response, whole};
 
@@ -61,6 +63,12 @@ impl Refusal {
     }
 }
 
+impl From<TooLarge> for Refusal {
+    fn from(_: TooLarge) -> Self {
+        Self::TooLarge
+    }
+}
+
 impl From<Unavailable> for Refusal {
     fn from(reason: Unavailable) -> Self {
         match reason {
@@ -77,7 +85,7 @@ pub(super) fn check_serving(command: Command, observation: &Observation) -> Resu
     if command.needs_serving() && observation.standing == Standing::Looking { Err(Refusal::NotServing) } else { Ok(()) }
 }
 
-pub(super) fn ok(body: String) -> Response {
+pub(super) fn ok(body: impl Into<Bytes>) -> Response {
     whole(StatusCode::OK, JSON, body)
 }
 

@@ -14,6 +14,7 @@ use zoo_runtime::admin::FourLetterCommand;
 use zoo_runtime::admin::status::ConnectionStatus;
 use zoo_runtime::rt::clock;
 use zoo_runtime::server::inspector::Unavailable;
+use zoo_runtime::server::listings::TooLarge;
 use zoo_runtime::server::{Findings, Survey};
 
 use super::paging::{Paging, shortened};
@@ -54,10 +55,10 @@ pub(super) async fn sessions(context: &Context, request: &Request) -> Reply {
         _ => |row| row.connection.as_ref().map_or(0, |connection| connection.received),
     };
     let rank = move |row: &Row| (Reverse(weight(row)), row.session, row.connection.as_ref().map(|own| own.peer));
-    survey(context, Survey::Connections, move |findings, tree| {
-        let mut rows = rows(findings, tree);
+    survey(context, Survey::Connections, move |mut findings, tree| {
+        let mut rows = rows(&mut findings, tree)?;
         rows.retain(|row| paging.filter.is_empty() || row.matches(&paging.filter));
-        paging.page(rows, |one, other| rank(one).cmp(&rank(other)), Row::to_json)
+        Ok(paging.page(rows, |one, other| rank(one).cmp(&rank(other)), Row::to_json))
     })
     .await
 }
@@ -70,15 +71,16 @@ pub(super) async fn session(context: &Context, request: &Request) -> Reply {
     if parameter(request, "list").as_deref() == Some("watches") {
         return survey(context, Survey::WatchesOf(id), move |findings, _| {
             let paths = findings.paths.iter().filter(|(path, _)| path.contains(&paging.filter));
-            watch_page(&paging, paths.map(|(path, counts)| (&**path, *counts)).collect(), findings.is_partial)
+            Ok(watch_page(&paging, paths.map(|(path, counts)| (&**path, *counts)).collect(), findings.is_partial))
         })
         .await;
     }
-    let page = context.observe(TREE_ONLY, move |observation| {
+    let page = context.observe(TREE_ONLY, move |mut observation| {
         let paths = observation.version.ephemerals(id).filter(|path| path.contains(&paging.filter));
-        ok(&paging.page(paths.collect(), Ord::cmp, |path: &&str| json!({ "path": shortened(path) })))
+        let paths = observation.reservation.collect(paths)?;
+        Ok(ok(&paging.page(paths, Ord::cmp, |path: &&str| json!({ "path": shortened(path) }))))
     });
-    Ok(page.await?)
+    page.await?
 }
 
 /// `GET watches?filter=&offset=`: the watched paths, those with the most watches first.
@@ -87,7 +89,7 @@ pub(super) async fn watches(context: &Context, request: &Request) -> Reply {
     survey(context, Survey::Watches(paging.filter.clone()), move |findings, _| {
         let mut paths = BTreeMap::<&str, WatchCounts>::new();
         findings.paths.iter().for_each(|(path, counts)| paths.entry(path).or_default().merge(counts));
-        watch_page(&paging, paths, findings.is_partial)
+        Ok(watch_page(&paging, paths, findings.is_partial))
     })
     .await
 }
@@ -109,7 +111,7 @@ fn watch_page(paging: &Paging, paths: BTreeMap<&str, WatchCounts>, is_partial: b
 async fn survey(
     context: &Context,
     survey: Survey,
-    render: impl FnOnce(Findings, &View) -> Value + Send + 'static,
+    render: impl FnOnce(Findings, &View) -> Result<Value, TooLarge> + Send + 'static,
 ) -> Reply {
     let turn = context.console.surveys.clone().lock_owned().await;
     let inspector = context.inspector()?;
@@ -121,8 +123,8 @@ async fn survey(
         let run = async {
             let findings = inspector.survey(&survey).await?;
             let gathering = inspector.gather(TREE_ONLY).await?;
-            let worker = tokio::task::spawn_blocking(move || ok(&render(findings, &gathering.finish().version)));
-            worker.await.map_err(|_| Unavailable::Stopping)
+            let worker = tokio::task::spawn_blocking(move || render(findings, &gathering.finish().version));
+            Ok(ok(&worker.await.map_err(|_| Unavailable::Stopping)??))
         };
         drop(reply.send(timeout(SURVEY_TIMEOUT, run).await.unwrap_or(Err(Unavailable::Unresponsive))));
         sleep((clock::now().since(begun) * PAUSE_FACTOR).min(PAUSE_MAX)).await;
@@ -131,22 +133,21 @@ async fn survey(
     Ok(answer.await.unwrap_or(Err(Unavailable::Stopping))?)
 }
 
-fn rows(findings: Findings, tree: &View) -> Vec<Row> {
+fn rows(findings: &mut Findings, tree: &View) -> Result<Vec<Row>, TooLarge> {
+    if findings.is_partial {
+        return Err(TooLarge);
+    }
     let row = |session, connection, watches| Row {
         session,
         connection,
         watches,
         ephemerals: tree.ephemeral_count_of(session),
     };
-    let connected = findings.connections.into_iter().map(|(connection, watches)| {
-        row(connection.session.as_ref().map_or(SessionId::NONE, |session| session.id), Some(connection), watches)
-    });
-    let mut rows: Vec<_> = connected.collect();
-    let here: BTreeSet<_> = rows.iter().map(|row| row.session).collect();
-    rows.extend(
-        tree.ephemeral_sessions().filter(|session| !here.contains(session)).map(|session| row(session, None, 0)),
-    );
-    rows
+    let session_of = |connection: &ConnectionStatus| connection.session.as_ref().map_or(SessionId::NONE, |own| own.id);
+    let here: BTreeSet<_> = findings.connections.iter().map(|(connection, _)| session_of(connection)).collect();
+    let connected = findings.connections.drain(..).map(|(own, watches)| row(session_of(&own), Some(own), watches));
+    let others = tree.ephemeral_sessions().filter(|session| !here.contains(session));
+    findings.reservation.collect(connected.chain(others.map(|session| row(session, None, 0))))
 }
 
 impl Row {

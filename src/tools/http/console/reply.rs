@@ -4,6 +4,7 @@ use hyper::StatusCode;
 use serde_json::{Value, json};
 use zoo_core::wire::error_code::ErrorCode;
 use zoo_runtime::server::inspector::Unavailable;
+use zoo_runtime::server::listings::TooLarge;
 
 use crate::http::exchange::{JSON, Request, Response, read_body, whole};
 
@@ -49,6 +50,12 @@ impl From<Unavailable> for Failure {
             Unavailable::Stopping => ("STOPPING", "This server is shutting down."),
         };
         Self::new(StatusCode::SERVICE_UNAVAILABLE, code, message)
+    }
+}
+
+impl From<TooLarge> for Failure {
+    fn from(error: TooLarge) -> Self {
+        Unavailable::from(error).into()
     }
 }
 

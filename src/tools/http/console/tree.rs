@@ -14,6 +14,7 @@ use zoo_core::tree::{View, Znode};
 use zoo_core::wire::acl::{Acl, Id, Perms};
 use zoo_core::wire::error_code::ErrorCode;
 use zoo_runtime::admin::health::State;
+use zoo_runtime::server::listings::Reservation;
 
 use super::access;
 use super::clients::TREE_ONLY;
@@ -45,17 +46,18 @@ async fn read(
     context: &Context,
     peer: &Peer,
     request: &Request,
-    render: impl FnOnce(&Reader<'_>) -> Result<Value, ErrorCode> + Send + 'static,
+    render: impl FnOnce(&Reader<'_>, &mut Reservation) -> Result<Value, Failure> + Send + 'static,
 ) -> Reply {
     let (identities, options) = (access::authorize(context, peer, request)?, context.options.console.auth.clone());
     let has_lease = context.inspector()?.health().state != State::LeaseExpired;
-    let reply = context.observe(TREE_ONLY, move |observation| {
+    let reply = context.observe(TREE_ONLY, move |mut observation| {
         // If this server is not serving or its lease has expired, its copy of the ACLs may be outdated. Refuse the
         // read.
         if !observation.is_serving || !has_lease {
             return Err(Failure::not_serving());
         }
-        Ok(ok(&render(&Reader { view: &observation.version, identities: &identities, options: &options })?))
+        let reader = Reader { view: &observation.version, identities: &identities, options: &options };
+        Ok(ok(&render(&reader, &mut observation.reservation)?))
     });
     reply.await?
 }
@@ -70,7 +72,7 @@ fn path_of(request: &Request) -> Result<String, Failure> {
 /// data in Base64.
 pub(super) async fn znode(context: &Context, peer: &Peer, request: &Request) -> Reply {
     let path = path_of(request)?;
-    read(context, peer, request, move |reader| {
+    read(context, peer, request, move |reader, _| {
         let znode = reader.find(&path, Perms::READ.and(Perms::ADMIN))?;
         let (may_read, may_admin) = (reader.may(znode, Perms::READ), reader.may(znode, Perms::ADMIN));
         let entry = reader.view.acl(znode.acl_id());
@@ -97,14 +99,14 @@ pub(super) async fn znode(context: &Context, peer: &Peer, request: &Request) -> 
 /// `GET children?path=&filter=&offset=`: one page of the children, sorted by name.
 pub(super) async fn children(context: &Context, peer: &Peer, request: &Request) -> Reply {
     let (path, paging) = (path_of(request)?, Paging::of(request));
-    read(context, peer, request, move |reader| {
+    read(context, peer, request, move |reader, reservation| {
         let names = reader.find(&path, Perms::READ)?.children().filter(|name| name.contains(&paging.filter));
         let row = |name: &&str| {
             // Show a child's details only if the user may read that child. `exists` requires the same permission.
             let child = reader.find(&format!("{}/{name}", path.trim_end_matches('/')), Perms::READ).ok();
             json!({ "name": shortened(name), "kind": child.map(kind), "children": child.map(Znode::num_children) })
         };
-        Ok(paging.page(names.collect(), Ord::cmp, row))
+        Ok(paging.page(reservation.collect(names)?, Ord::cmp, row))
     })
     .await
 }
@@ -113,9 +115,9 @@ pub(super) async fn children(context: &Context, peer: &Peer, request: &Request) 
 /// its limit comes first.
 pub(super) async fn quotas(context: &Context, peer: &Peer, request: &Request) -> Reply {
     let paging = Paging::of(request);
-    read(context, peer, request, move |reader| {
+    read(context, peer, request, move |reader, reservation| {
         let paths = reader.view.quotas().filter(|path| path.contains(&paging.filter));
-        let quotas = paths.filter_map(|path| Quota::read(reader, path)).collect();
+        let quotas = reservation.collect(paths.filter_map(|path| Quota::read(reader, path)))?;
         let order =
             |one: &Quota<'_>, other: &Quota<'_>| other.fill().total_cmp(&one.fill()).then(one.path.cmp(other.path));
         Ok(paging.page(quotas, order, Quota::to_json))
