@@ -32,6 +32,7 @@ impl Tally {
     }
 
     /// Adds `count` samples that all have the given `value`.
+    #[inline]
     pub fn record_n(&mut self, value: u64, count: u64) {
         if count == 0 {
             return;

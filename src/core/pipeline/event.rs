@@ -31,6 +31,7 @@ pub fn may_hear(change: &Change, identities: &[Id<'_>], options: &auth::Options)
 }
 
 /// Like [`may_hear`], for a caller that has kept only the change's [ACL](Change::acl).
+#[inline]
 pub fn may_hear_under(acl: &AclEntry, identities: &[Id<'_>], options: &auth::Options) -> bool {
     acl::check(acl, Perms::READ, identities, options).is_ok()
 }

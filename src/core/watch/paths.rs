@@ -219,6 +219,7 @@ impl Paths {
 
     /// Returns the watchers of a slot, or an empty set if the slot no longer exists. The table frees all slots when its
     /// last path is removed. A watcher's list of slots is not updated then, so a caller may still pass a freed slot.
+    #[inline]
     pub(super) fn watchers(&self, slot: PathSlot) -> &Watchers {
         const NOBODY: &Watchers = &Watchers::NONE;
         self.entries.get(slot.0 as usize).map_or(NOBODY, |entry| &entry.watchers)
@@ -311,6 +312,7 @@ const fn upper_half(hash: u64) -> u32 {
 }
 
 /// The parent path. `None` for the root.
+#[inline]
 fn parent(path: &str) -> Option<&str> {
     // Scan bytes directly: most paths are short, and `rfind` has setup costs that only pay off for long ones.
     match path.bytes().rposition(|byte| byte == b'/')? {

@@ -20,10 +20,12 @@ impl PartialEq for Watchers {
 impl Watchers {
     pub(super) const NONE: Self = Self(SmallVec32::NONE);
 
+    #[inline]
     pub(super) fn words(&self) -> impl ExactSizeIterator<Item = u32> + Clone {
         self.0.as_slice().iter().copied()
     }
 
+    #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.0.as_slice().is_empty()
     }

@@ -35,11 +35,13 @@ impl RequestHeader {
     pub const LEN: usize = 8;
 
     /// Decodes the record.
+    #[inline]
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self { xid: Xid(reader.i32()?), op: OpCode(reader.i32()?) })
     }
 
     /// Appends the encoding to `out`.
+    #[inline]
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_i32(self.xid.0);
         out.put_i32(self.op.0);
@@ -62,6 +64,7 @@ impl ReplyHeader {
     pub const LEN: usize = 16;
 
     /// Decodes the record.
+    #[inline]
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self { xid: Xid(reader.i32()?), zxid: Zxid(reader.i64()?), err: ErrorCode(reader.i32()?) })
     }
@@ -79,6 +82,7 @@ impl ReplyHeader {
     }
 
     /// Appends the encoding to `out`.
+    #[inline]
     pub fn encode(&self, out: &mut Vec<u8>) {
         // Build the header in an array and append it in one call, so that the buffer's capacity is checked only once.
         let mut bytes = [0; Self::LEN];
