@@ -121,6 +121,7 @@ impl Log {
             for completion in self.completions.drain(..) {
                 self.core.complete(completion);
             }
+            self.core.confirm(&mut self.disk);
             self.report();
             self.step();
         }
@@ -147,6 +148,8 @@ impl Log {
             for completion in self.completions.drain(..) {
                 self.core.complete(completion);
             }
+            self.core.confirm(&mut self.disk);
+            self.report();
         }
         self.report();
     }

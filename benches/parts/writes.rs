@@ -139,6 +139,7 @@ impl Writes {
                 idle = false;
                 self.core.complete(completion);
             }
+            self.core.confirm(&mut self.disk);
             while let Some(report) = self.core.poll_report() {
                 idle = false;
                 assert!(matches!(report, Report::Durable { .. } | Report::Room { .. }), "the log reported {report:?}");

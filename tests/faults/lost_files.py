@@ -1,15 +1,19 @@
 """Other programs remove or change the files of a running server: `zoo-server purge`, cleanup jobs and operators."""
 
+import contextlib
 import os
+import shutil
 import subprocess
 import threading
 
 from tests.faults.common import Client, Gone, case, new_server, temporary_folder, wait_for
 from tests.lib import servers
+from tests.lib.ensemble import Ensemble
 
 # Segments of the shortest possible length, about 20 MiB. The server ticks every 50 ms.
 SMALL = {"preAllocSize": 64, "tickTime": 200, "maxSessionTimeout": 60_000}
 LARGE_VALUE = b"x" * 900_000
+RESTORED = "restored the lost data files"
 
 
 def files(folder, prefix):
@@ -38,6 +42,35 @@ class Writer:
         self.client.create("/large")
         for _ in range(megabytes):
             assert self.client.set("/large", LARGE_VALUE) == 0
+
+    @contextlib.contextmanager
+    def writing(self):
+        """Writes in the background until the block ends. The block may kill the server."""
+        stop, problems = threading.Event(), []
+
+        def work():
+            try:
+                while not stop.is_set():
+                    self.write()
+            except (Gone, OSError):
+                pass
+            except AssertionError as problem:
+                problems.append(problem)
+
+        thread = threading.Thread(target=work, daemon=True)
+        thread.start()
+        try:
+            self.progress()
+            yield
+        finally:
+            stop.set()
+            thread.join()
+        assert not problems, problems
+
+    def progress(self):
+        """Waits for the acknowledgment of a write that is sent after this call."""
+        goal = len(self.acknowledged) + 2
+        wait_for("writes are acknowledged", lambda: len(self.acknowledged) >= goal, every=0.001)
 
     def check(self, server):
         with Client(server) as client:
@@ -87,3 +120,139 @@ def purge_command():
             os.remove(path)
         server.start()
         writer.check(server)
+
+
+def lost_files(server):
+    lines = servers.four_letters(server.host, server.port, b"mntr").decode().splitlines()
+    return next(int(line.split()[1]) for line in lines if line.startswith("zk_lost_data_files_count"))
+
+
+def restores(server):
+    return server.log_tail(1 << 24).count(RESTORED)
+
+
+def rename_folder(folder):
+    """Takes `zoo-1` away in one step, so that the server cannot restore files while they are being deleted."""
+    os.rename(os.path.join(folder, "zoo-1"), os.path.join(folder, "moved"))
+    shutil.rmtree(os.path.join(folder, "moved"))
+
+
+def replace_with_copy(path):
+    shutil.copy(path, f"{path}-copy")
+    os.rename(f"{path}-copy", path)
+
+
+def current_segment(folder):
+    """The last segment that has a header."""
+    def is_used(path):
+        with open(path, "rb") as file:
+            return file.read(8) == b"zoosegmt"
+
+    return [path for path in files(folder, "log.") if is_used(path)][-1]
+
+
+@case
+def lost_next_segment():
+    """A cleanup job deletes the preallocated segment, because it looks old. Later writes must not go into it."""
+    with new_server(SMALL) as server:
+        server.start()
+        writer = Writer(server)
+        os.remove(wait_for("the next segment", lambda: files(server.data_folder, "log.")[1:])[0])
+        writer.fill(30)
+        writer.write()
+        assert lost_files(server) == 1 and "log.0000000000000002 (deleted or renamed)" in server.log()
+        server.kill()
+        server.start()
+        writer.check(server)
+
+
+@case
+def lost_files_standalone():
+    """Needed files are lost under load, on an idle server and just before SIGTERM. Every acknowledged write survives."""
+    with temporary_folder() as log_dir, new_server({**SMALL, "dataLogDir": log_dir, "snapCount": 20}) as server:
+        data_dir = server.data_folder
+        harms = {
+            "delete the segment": lambda: os.remove(current_segment(log_dir)),
+            "replace the segment": lambda: replace_with_copy(current_segment(log_dir)),
+            "truncate the segment": lambda: os.truncate(current_segment(log_dir), 0),
+            "delete the snapshots": lambda: [os.remove(path) for path in files(data_dir, "snapshot.")],
+            "remove both folders": lambda: [rename_folder(folder) for folder in (data_dir, log_dir)],
+        }
+        server.start()
+        first = Writer(server)
+        first.fill(30)
+        # The first of the next two snapshots may have begun before the log left its first segment.
+        older = files(data_dir, "snapshot.")
+        wait_for("two snapshots", lambda: first.write(5) or len({*files(data_dir, "snapshot.")} - {*older}) >= 2)
+        server.stop()
+        # Without the first segment, recovery needs a snapshot. No later snapshot may hide a missing restore.
+        for path in files(log_dir, "log.")[:-2]:
+            os.remove(path)
+        server.keys["snapCount"] = 1_000_000
+        server.start()
+        for name, harm in harms.items():
+            for moment in ("load", "idle", "stop"):
+                print(f"  {name}, {moment}", flush=True)
+                writer, before = Writer(server), restores(server)
+                writer.write(3)
+                if moment == "load":
+                    with writer.writing():
+                        harm()
+                        writer.progress()
+                        server.kill()
+                elif moment == "idle":
+                    harm()
+                    wait_for("the server restores its files", lambda: restores(server) > before)
+                    assert lost_files(server) > 0
+                    server.kill()
+                else:
+                    harm()
+                    assert server.stop()[0] == 0 and restores(server) > before
+                server.start()
+                writer.check(server)
+        first.check(server)
+        server.check_healthy()
+
+
+@case
+def lost_lock_file():
+    """A server whose lock file was deleted locks its folder again, so that a second server cannot use it."""
+    with new_server(SMALL) as server, new_server({**SMALL, "dataDir": server.data_folder}) as second:
+        server.start()
+        os.remove(os.path.join(server.data_folder, "zoo-1", ".zoo-server.lock"))
+        wait_for("the server restores its files", lambda: restores(server))
+        code, said = second.fails_to_start()
+        assert code == 3 and "is in use by" in said, said
+
+
+@case
+def lost_files_ensemble():
+    """All members lose their files at once, as with one cron job on every machine. They keep their data and epochs."""
+    def epochs(member):
+        with open(os.path.join(member.data_folder, "zoo-1", "epochs.1"), "rb") as file:
+            return file.read()
+
+    def accepts_a_write(member):
+        with contextlib.suppress(Gone), Client(member) as client:
+            return client.create(f"/{client.session:x}") == 0
+
+    with Ensemble(["zoo"] * 3) as ensemble:
+        members = list(ensemble.members.values())
+        leader = ensemble[ensemble.start()]
+        for harm in (rename_folder, lambda folder: os.truncate(current_segment(folder), 0)):
+            writer, before = Writer(leader), [(restores(member) + 1, epochs(member)) for member in members]
+            with writer.writing():
+                for member in members:
+                    harm(member.data_folder)
+                wait_for("all members restore their files",
+                         lambda: all(restores(member) >= goal for member, (goal, _) in zip(members, before)))
+                if harm is rename_folder:
+                    writer.progress()
+                    assert [epochs(member) for member in members] == [saved for _, saved in before]
+                else:
+                    # A follower's tree lacks its uncommitted records. If a quorum waits for them, only an election helps.
+                    wait_for("the ensemble accepts writes", lambda: accepts_a_write(leader))
+                ensemble.kill(*ensemble.ids)
+            leader = ensemble[ensemble.start()]
+            for member in members:
+                writer.check(member)

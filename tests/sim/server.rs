@@ -806,7 +806,7 @@ impl World {
                 self.random.next();
             }
             Command::Keep(after) => self.note_kept(server, after),
-            Command::Snapshot(_) | Command::Tick | Command::Close => {}
+            Command::Snapshot(_) | Command::EmergencySnapshot(_) | Command::Tick | Command::Close => {}
         }
         self.command(server, command);
     }
@@ -972,6 +972,7 @@ impl World {
             }
             process.core_mut().complete(completion);
         }
+        process.core.as_mut().expect(CORE).confirm(&mut process.disk);
         if !self.log_reports(server) {
             return;
         }
@@ -1051,6 +1052,7 @@ impl World {
                     self.disk_failed(server, &error);
                     return false;
                 }
+                Report::Files(_) | Report::SnapshotNeeded => panic!("nothing changes the files of a running server"),
                 Report::Closed => return false,
             }
             self.tell_replica(server, Event::Log(report));

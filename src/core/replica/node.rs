@@ -66,6 +66,7 @@ impl Replica {
             Event::Shard(batch) => self.handle_shard(batch),
             Event::Log(Report::SnapshotDone(done)) => self.core.handle_snapshot_ended(Some(done.len)),
             Event::Log(Report::SnapshotFailed { .. }) => self.core.handle_snapshot_ended(None),
+            Event::Log(Report::SnapshotNeeded) => self.offer_snapshot(now),
             Event::Tick => self.tick(),
             event => match &mut self.mode {
                 Mode::Standalone(standalone) => standalone.handle(&mut self.core, event),
@@ -85,6 +86,16 @@ impl Replica {
         match &mut self.mode {
             Mode::Standalone(standalone) => standalone.settle(&mut self.core),
             Mode::Member(member) => member.settle(&mut self.core),
+        }
+    }
+
+    /// Gives the log the newest state, which it saves only if another program has overwritten one of its files. Call
+    /// this before closing the log, because the log cannot ask for the state afterwards.
+    pub fn offer_snapshot(&mut self, now: Now) {
+        self.begin(now);
+        match &mut self.mode {
+            Mode::Standalone(standalone) => standalone.offer_snapshot(&mut self.core),
+            Mode::Member(member) => member.offer_snapshot(&mut self.core),
         }
     }
 

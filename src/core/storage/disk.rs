@@ -66,6 +66,15 @@ pub struct FileEntry {
     pub len: u64,
 }
 
+/// Shows whether a name still leads to the same file, and whether that file was written to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FileStat {
+    /// The numbers of the device and the inode. No other file gets them while this one is open.
+    pub identity: (u64, u64),
+    /// The time of the last write. Values can only be compared for equality.
+    pub modified: i64,
+}
+
 /// An asynchronous file operation.
 #[derive(Debug)]
 pub enum Operation {
@@ -148,6 +157,29 @@ pub trait Disk: Send {
     }
     /// Length in bytes.
     fn len(&mut self, file: FileId) -> Result<u64, DiskError>;
+    /// Describes the file that has this name now, or returns `None` if the name leads to no file.
+    fn stat(&mut self, name: &str) -> Option<FileStat> {
+        self.list().ok()?.iter().any(|entry| entry.name == name).then(FileStat::default)
+    }
+    /// Describes an open file, which may have lost its name.
+    ///
+    /// The defaults of this method, of `stat` and of the next three suit a disk that no other program changes.
+    fn stat_open(&mut self, file: FileId) -> Result<FileStat, DiskError> {
+        let _ = file;
+        Ok(FileStat::default())
+    }
+    /// Whether any name may have changed since the last call. It is called for every log write, so it must be cheap.
+    fn has_directory_changed(&mut self) -> bool {
+        false
+    }
+    /// The path of the directory or of its lock file, if another program has deleted or replaced it.
+    fn lost_directory(&mut self) -> Option<String> {
+        None
+    }
+    /// Creates and locks the directory again if it is lost. No I/O may be in flight.
+    fn reclaim_directory(&mut self) -> Result<(), DiskError> {
+        Ok(())
+    }
     /// Durably truncates the file to `len` bytes.
     fn truncate(&mut self, file: FileId, len: u64) -> Result<(), DiskError>;
     /// Closes the file. No I/O may be in flight on it.

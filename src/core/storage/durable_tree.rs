@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use thiserror::Error;
 
-use super::core::{self, Command, LogCore, Report};
+use super::core::{self, Command, FileEvent, LogCore, Report};
 use super::disk::{Completion, Disk, DiskError};
 use super::error::StorageError;
 use super::image::ImageSource;
@@ -293,6 +293,7 @@ impl DurableTree {
     /// # Errors
     /// [`OperationError::Failed`] if the storage fails, for example because of a disk error.
     pub fn close(mut self) -> Result<(), OperationError> {
+        self.offer_snapshot();
         self.core.handle(Command::Close);
         self.drive(|storage| storage.core.has_ended())
     }
@@ -353,10 +354,20 @@ impl DurableTree {
     fn begin_snapshot(&mut self) {
         if !self.core.is_snapshotting() && self.failed.is_none() {
             self.since_snapshot = 0;
-            let sessions = self.sessions.iter().map(|(&session, &timeout_ms)| (session, timeout_ms)).collect();
-            let source = ImageSource::new(self.tree.create_version(), sessions);
-            self.core.handle(Command::Snapshot(Box::new(source)));
+            let source = self.image();
+            self.core.handle(Command::Snapshot(source));
         }
+    }
+
+    /// Gives the log core the tree, in case another program has overwritten a file.
+    fn offer_snapshot(&mut self) {
+        let source = self.image();
+        self.core.handle(Command::EmergencySnapshot(source));
+    }
+
+    fn image(&mut self) -> Box<ImageSource> {
+        let sessions = self.sessions.iter().map(|(&session, &timeout_ms)| (session, timeout_ms)).collect();
+        Box::new(ImageSource::new(self.tree.create_version(), sessions))
     }
 
     /// Waits until space is guaranteed for a record of `len` bytes.
@@ -399,7 +410,9 @@ impl DurableTree {
         match report {
             Report::Durable { through, .. } => self.durable = through,
             Report::Room { admit_through, full } => (self.admit_through, self.full) = (admit_through, full),
-            Report::Failed(error) => self.failed = Some(error),
+            // No ticks come here, so a failed restore would never be retried.
+            Report::Failed(error) | Report::Files(FileEvent::RestoreFailed { error }) => self.failed = Some(error),
+            Report::SnapshotNeeded => self.offer_snapshot(),
             // The other reports need no action. They are about snapshots or files, or they answer commands that
             // `DurableTree` never sends.
             _ => {}

@@ -65,7 +65,7 @@ pub const CURRENT_NAME: &str = "currentEpoch";
 
 const MAGIC_WORD: &[u8; 8] = b"zooepoch";
 /// Name of the file with the history id.
-const HISTORY_NAME: &str = "epochs.history";
+pub(super) const HISTORY_NAME: &str = "epochs.history";
 const HISTORY_MAGIC: &[u8; 8] = b"zoohistr";
 /// The format version of an epoch file without marks (warning flags). Earlier releases also read and write this
 /// version.

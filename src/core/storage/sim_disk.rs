@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use self::sparse::{SECTOR_LEN, Sparse};
 use super::disk::{
-    BLOCK_LEN, Completion, Disk, DiskError, FileEntry, FileId, NameOperation, Operation, Took, UNDER_WAY_MAX,
+    BLOCK_LEN, Completion, Disk, DiskError, FileEntry, FileId, FileStat, NameOperation, Operation, Took, UNDER_WAY_MAX,
 };
 
 /// A simulated device with one directory.
@@ -89,6 +89,8 @@ struct Device {
     next_file: u32,
     handles: u64,
     under_way: Vec<UnderWay>,
+    /// The number of directory changes and the names at the last call of [`Disk::has_directory_changed`].
+    names_seen: (u64, BTreeMap<String, u64>),
     /// Whether durable writes complete within `submit`.
     writes_at_once: bool,
     /// When a write finishes within `submit`, its completion waits here until it is collected. The `u64` is the id of
@@ -148,6 +150,8 @@ struct Inode {
     /// The highest offset that any write may have reached since the file was created or loaded. A write of zeros counts
     /// too.
     written: usize,
+    /// Counts the changes of the contents, in place of a modification time.
+    modified: i64,
 }
 
 impl Inode {
@@ -155,6 +159,7 @@ impl Inode {
         let end = offset + bytes.len();
         self.bytes.write(offset, bytes);
         self.written = self.written.max(end);
+        self.modified += 1;
         self.dirty.extend(offset / SECTOR_LEN..end.div_ceil(SECTOR_LEN));
     }
 
@@ -216,15 +221,7 @@ impl SimDisk {
 
     fn with_contents(files: impl Iterator<Item = (String, Sparse)>) -> Self {
         let disk = Self::new(1);
-        let mut device = disk.device();
-        for (name, bytes) in files {
-            let inode = device.next_inode;
-            device.next_inode += 1;
-            device.inodes.insert(inode, Inode { synced: bytes.clone(), bytes, ..Inode::default() });
-            device.names.insert(name.clone(), inode);
-            device.names_synced.insert(name, inode);
-        }
-        drop(device);
+        files.for_each(|(name, bytes)| disk.device().add_file(name, bytes));
         disk
     }
 
@@ -357,6 +354,7 @@ impl SimDisk {
         inode.bytes = Sparse::of(&bytes);
         inode.synced = inode.bytes.clone();
         inode.dirty.clear();
+        inode.modified += 1;
     }
 
     /// Simulates the loss of a file: removes it durably, without going through the `Disk` interface.
@@ -365,9 +363,26 @@ impl SimDisk {
         device.names.remove(name);
         device.names_synced.remove(name);
     }
+
+    /// Durably gives `name` to a new file with these bytes, as another program would.
+    pub fn replace(&self, name: &str, bytes: &[u8]) {
+        self.device().add_file(name.to_owned(), Sparse::of(bytes));
+    }
 }
 
 impl Device {
+    fn add_file(&mut self, name: String, bytes: Sparse) {
+        let inode = self.next_inode;
+        self.next_inode += 1;
+        self.inodes.insert(inode, Inode { synced: bytes.clone(), bytes, ..Inode::default() });
+        self.names.insert(name.clone(), inode);
+        self.names_synced.insert(name, inode);
+    }
+
+    fn stat(&self, inode: u64) -> FileStat {
+        FileStat { identity: (0, inode), modified: self.inodes[&inode].modified }
+    }
+
     fn used(&self) -> u64 {
         self.names.values().map(|inode| self.inodes[inode].bytes.len() as u64).sum()
     }
@@ -560,6 +575,25 @@ impl Disk for SimDisk {
         let device = self.device();
         let (inode, _) = device.file(file);
         Ok(device.inodes[&inode].bytes.len() as u64)
+    }
+
+    fn stat(&mut self, name: &str) -> Option<FileStat> {
+        let device = self.device();
+        device.names.get(name).map(|&inode| device.stat(inode))
+    }
+
+    fn stat_open(&mut self, file: FileId) -> Result<FileStat, DiskError> {
+        let device = self.device();
+        Ok(device.stat(device.file(file).0))
+    }
+
+    fn has_directory_changed(&mut self) -> bool {
+        let mut device = self.device();
+        let has_changed = device.name_changes_made() != device.names_seen.0 || device.names != device.names_seen.1;
+        if has_changed {
+            device.names_seen = (device.name_changes_made(), device.names.clone());
+        }
+        has_changed
     }
 
     fn truncate(&mut self, file: FileId, len: u64) -> Result<(), DiskError> {

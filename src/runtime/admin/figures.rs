@@ -43,6 +43,8 @@ names! {
         SyncProcessorQueued = "sync_processor_request_queued",
         /// The number of log syncs that took longer than `fsync.warningthresholdms`.
         SlowSyncs = "fsync_threshold_exceed_count",
+        /// Needed data files that another program deleted, replaced or overwrote.
+        LostFiles = "lost_data_files_count",
         /// Transactions whose recorded digest differed from the digest of this server's tree.
         DigestMismatches = "digest_mismatches_count",
         /// Records written to the audit log since the server started.

@@ -7,7 +7,9 @@ use std::str::FromStr;
 use std::thread;
 use std::time::Duration;
 
-use zoo_core::storage::disk::{Completion, Disk, DiskError, FileEntry, FileId, NameOperation, Operation, Took};
+use zoo_core::storage::disk::{
+    Completion, Disk, DiskError, FileEntry, FileId, FileStat, NameOperation, Operation, Took,
+};
 
 /// The fault to inject, parsed from `KIND:N`. For example, `write:100` makes writes fail with EIO, starting with the
 /// 100th. Other examples are `sync:3`, `full:50` (disk full) and `hang:500`.
@@ -137,6 +139,26 @@ impl<D: Disk> Disk for FaultyDisk<D> {
 
     fn len(&mut self, file: FileId) -> Result<u64, DiskError> {
         self.disk.len(file)
+    }
+
+    fn stat(&mut self, name: &str) -> Option<FileStat> {
+        self.disk.stat(name)
+    }
+
+    fn stat_open(&mut self, file: FileId) -> Result<FileStat, DiskError> {
+        self.disk.stat_open(file)
+    }
+
+    fn has_directory_changed(&mut self) -> bool {
+        self.disk.has_directory_changed()
+    }
+
+    fn lost_directory(&mut self) -> Option<String> {
+        self.disk.lost_directory()
+    }
+
+    fn reclaim_directory(&mut self) -> Result<(), DiskError> {
+        self.disk.reclaim_directory()
     }
 
     fn truncate(&mut self, file: FileId, len: u64) -> Result<(), DiskError> {

@@ -82,13 +82,14 @@ use std::time::{Duration, Instant};
 use self::call::Call;
 pub use self::folder::{Durability, LOCK_FILE, OpenError, Options};
 use zoo_core::storage::disk::{
-    BLOCK_LEN, BlockBuf, Completion, Disk, DiskError, FileEntry, FileId, NameOperation, Operation, Took, UNDER_WAY_MAX,
+    BLOCK_LEN, BlockBuf, Completion, Disk, DiskError, FileEntry, FileId, FileStat, NameOperation, Operation, Took,
+    UNDER_WAY_MAX,
 };
 use zoo_core::storage::is_beside_snapshots;
 use zoo_core::storage::log::marker::MARKER_NAME;
 use zoo_core::storage::log::segment_sequence;
 
-use self::folder::{LockedFolder, drop_cache, free_bytes, is_same, reserve, write_in_place};
+use self::folder::{LockedFolder, drop_cache, file_len, file_stat, free_bytes, is_same, reserve, write_in_place};
 use self::queue::{CALL_LEN_MAX, Queue};
 use crate::rt::bell::Bell;
 use crate::rt::inbox::Doorbell;
@@ -563,7 +564,28 @@ impl Disk for Ring {
 
     fn len(&mut self, file: FileId) -> Result<u64, DiskError> {
         let OpenFile { file, name, .. } = self.file(file);
-        Ok(file.metadata().map_err(|error| disk_error("stat", name, 0, &error))?.len())
+        file_len(file).map_err(|error| disk_error("stat", name, 0, &error))
+    }
+
+    fn stat(&mut self, name: &str) -> Option<FileStat> {
+        fs::symlink_metadata(self.path(name)).ok().as_ref().map(file_stat)
+    }
+
+    fn stat_open(&mut self, file: FileId) -> Result<FileStat, DiskError> {
+        let OpenFile { file, name, .. } = self.file(file);
+        file.metadata().as_ref().map(file_stat).map_err(|error| disk_error("stat", name, 0, error))
+    }
+
+    fn has_directory_changed(&mut self) -> bool {
+        self.folders.iter_mut().any(LockedFolder::has_changed)
+    }
+
+    fn lost_directory(&mut self) -> Option<String> {
+        self.folders.iter().find_map(LockedFolder::lost_path).map(|path| path.display().to_string())
+    }
+
+    fn reclaim_directory(&mut self) -> Result<(), DiskError> {
+        self.folders.iter_mut().try_for_each(LockedFolder::reclaim)
     }
 
     fn truncate(&mut self, file: FileId, len: u64) -> Result<(), DiskError> {

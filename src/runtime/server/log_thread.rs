@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use zoo_core::quorum::Membership;
 use zoo_core::storage::StorageError;
-use zoo_core::storage::core::{Command, LogCore, Report};
+use zoo_core::storage::core::{Command, FileEvent, LogCore, Report};
 use zoo_core::storage::disk::Disk;
 use zoo_core::storage::recovery;
 
@@ -88,6 +88,7 @@ pub(super) fn run(
         for completion in completions.drain(..) {
             core.complete(completion);
         }
+        core.confirm(&mut *disk);
         // `forward` cannot return `Truncated` here, because only `core.step` reports a truncation, and it has not run
         // since the previous `forward`.
         if let ControlFlow::Break(Interruption::Ended(ended)) = reporter.forward(&mut core) {
@@ -191,6 +192,7 @@ fn log_report(report: &Report) {
             tracing::error!(target: "storage", %zxid, %error, "writing a snapshot failed; no data was lost");
         }
         Report::Purged { files } => tracing::info!(target: "storage", ?files, "purged old snapshots or log segments"),
+        Report::Files(event) => log_file_event(event),
         Report::Truncated { through } => {
             tracing::warn!(target: "storage", last_kept = %through, "truncated the log at the leader's request");
         }
@@ -218,10 +220,37 @@ fn log_report(report: &Report) {
     }
 }
 
+fn log_file_event(event: &FileEvent) {
+    match event {
+        FileEvent::Lost { files } => {
+            let files: Vec<_> = files.iter().map(|(name, loss)| format!("{name} ({loss})")).collect();
+            tracing::error!(
+                target: "storage",
+                files = files.join(", "),
+                "another program removed or changed data files that the server needs; writes wait until they are \
+                 restored. Remove old files only with `zoo-server purge`"
+            );
+        }
+        FileEvent::RestoreFailed { error } => tracing::error!(
+            target: "storage",
+            %error,
+            "cannot restore the lost data files, retrying. Do not stop this server, because it has the only copy; free \
+             disk space or make the data folder writable"
+        ),
+        FileEvent::Restored => {
+            tracing::warn!(target: "storage", "restored the lost data files; all writes are durable again");
+        }
+    }
+}
+
 fn failed(error: StorageError) -> Ended {
-    tracing::error!(
-        target: "storage",
-        %error, "disk failure, shutting down; acknowledged writes are recovered on restart"
-    );
+    if matches!(error, StorageError::Missing { .. }) {
+        tracing::error!(target: "storage", %error, "data files are lost, shutting down; the next start may fail");
+    } else {
+        tracing::error!(
+            target: "storage",
+            %error, "disk failure, shutting down; acknowledged writes are recovered on restart"
+        );
+    }
     Ended::Failed(error)
 }

@@ -356,6 +356,15 @@ impl Core {
         }
     }
 
+    /// Gives the log the newest state, so that it can replace a file that another program has overwritten. Does nothing
+    /// if the log lacks some transactions of that state. The log then asks again.
+    pub(crate) fn offer_snapshot(&mut self) {
+        if self.pipeline.view().zxid() <= self.log_end {
+            let source = ImageSource::new(self.pipeline.create_version(), self.pipeline.sessions().iter().collect());
+            self.emit(Action::Log(Command::EmergencySnapshot(Box::new(source))));
+        }
+    }
+
     /// Handles the end of a snapshot write. `len` is the snapshot's size in bytes, or `None` if the write failed.
     pub(crate) fn handle_snapshot_ended(&mut self, len: Option<u64>) {
         if let Some(len) = len {

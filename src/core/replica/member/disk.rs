@@ -62,6 +62,11 @@ impl Disk {
         self.pending.is_empty()
     }
 
+    /// Whether a truncation or an installation is pending. The tree may then not belong to the log.
+    pub(super) fn is_rebuilding(&self) -> bool {
+        self.pending.iter().any(|(work, _)| !matches!(work, Work::Save(_)))
+    }
+
     /// Call this when an election ends. Operations that are requested from now on belong to the new role.
     pub(super) const fn begin_role(&mut self) {
         self.role_number += 1;

@@ -207,6 +207,18 @@ impl Member {
         });
     }
 
+    pub(crate) fn offer_snapshot(&mut self, core: &mut Core) {
+        // A leader's tree already contains the open batch, which may be waiting for an acknowledgment from the log.
+        if let Role::Leading(leading) = &mut self.role
+            && core.open().last().is_some()
+        {
+            leading.launch(core);
+        }
+        if !self.disk.is_rebuilding() {
+            core.offer_snapshot();
+        }
+    }
+
     /// Performs the actions of the leader, the learner and the election until none remain.
     pub(crate) fn drive(&mut self, core: &mut Core) {
         loop {

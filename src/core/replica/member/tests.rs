@@ -334,6 +334,7 @@ impl World {
                 self.events.push_back((id, Event::Log(Report::TruncateImpossible { to, error })));
             }
             Command::Tick | Command::Close => panic!("only the shell sends these commands"),
+            Command::EmergencySnapshot(_) => panic!("no file is overwritten here"),
             Command::Truncate { .. } => panic!("there is nothing to truncate"),
         }
     }

@@ -106,6 +106,14 @@ impl Standalone {
         core.publish_ready(None);
     }
 
+    pub(crate) fn offer_snapshot(&mut self, core: &mut Core) {
+        // The tree already contains the open batch, which would otherwise wait for an acknowledgment from the log.
+        if core.open().last().is_some() {
+            self.launch(core);
+        }
+        core.offer_snapshot();
+    }
+
     fn launch(&mut self, core: &mut Core) {
         self.gathering.release();
         core.launch(Launch::new(true));

@@ -8,7 +8,7 @@ use super::folder::Found;
 use super::origin::{self, Origin, Standing};
 use crate::ids::{Epoch, Zxid};
 use crate::storage::UnrepairedLog;
-use crate::storage::core::{Command, LogCore, Options, Report};
+use crate::storage::core::{Command, FileEvent, LogCore, Options, Report};
 use crate::storage::disk::Disk;
 use crate::storage::epochs::{self, EpochChange, Epochs};
 use crate::storage::error::StorageError;
@@ -106,7 +106,7 @@ fn work<T>(
         progress();
         let again = core.step(disk);
         while let Some(report) = core.poll_report() {
-            if let Report::Failed(error) = report {
+            if let Report::Failed(error) | Report::Files(FileEvent::RestoreFailed { error }) = report {
                 return Err(error);
             }
             if let Some(outcome) = outcome(report) {

@@ -10,6 +10,17 @@ use crate::storage::log::{Marker, Position};
 use crate::storage::snapshot::SnapshotDone;
 use crate::time::Instant;
 
+/// Why a snapshot is written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// It shortens the next recovery.
+    Routine,
+    /// It replaces overwritten files (see [`super::restore`]).
+    Emergency,
+    /// It replaces the whole state. A new log with this id starts after it.
+    Install { log_id: u64 },
+}
+
 /// The background operation in flight.
 pub(super) enum Background {
     /// Zero-fills part of a segment before it is used.
@@ -33,7 +44,7 @@ pub(super) enum Background {
     SnapshotSync,
     SnapshotRead,
     /// Syncs the directory after a complete snapshot was renamed.
-    Publish(SnapshotDone),
+    Publish(SnapshotDone, Purpose),
     /// Syncs the directory after purged files were renamed.
     PurgeNames,
     /// Frees one piece of a purged file.
@@ -119,6 +130,7 @@ impl LogCore {
         background: Background,
     ) -> Result<(), DiskError> {
         assert!(self.background.is_free(), "two background operations at once");
+        self.guard.before_operation(disk, file)?;
         disk.submit(file, operation, TOKEN_BACKGROUND)?;
         self.background.occupy(background, self.activity.now());
         Ok(())
@@ -138,19 +150,31 @@ impl LogCore {
 
     /// Starts the most urgent background work. Returns whether more work can start without waiting for a completion.
     pub(super) fn do_background(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
+        if self.guard.needs_restore() {
+            return self.do_restore(disk);
+        }
+        if !self.guard.has_files_in_place() {
+            return Ok(false);
+        }
+        self.release_unneeded_files(disk)?;
+        self.drop_useless_offer();
         if let Some(after) = self.controls.barrier()
             && !self.is_appending()
             && self.frames.durable.zxid >= after
         {
             return self.do_control(disk);
         }
-        if self.is_closing() && (self.is_quiet() || self.drop_blocked_writes()) {
-            return Ok(self.do_close(disk)?);
+        // Closing waits for an emergency snapshot, unless a full disk keeps the log from reaching its zxid.
+        if self.is_closing()
+            && (self.is_quiet() || self.drop_blocked_writes())
+            && self.snapshots.emergency_zxid().is_none_or(|zxid| zxid > self.frames.durable.zxid)
+        {
+            return self.do_close(disk);
         }
         if self.do_marker(disk)? || self.do_retired(disk)? || self.do_reserve(disk)? {
             return Ok(false);
         }
-        if self.is_closing() || !self.slice_allowed() {
+        if self.is_closing() && self.snapshots.emergency_zxid().is_none() || !self.slice_allowed() {
             return Ok(false);
         }
         // The purge has priority. It cannot starve zero-filling and snapshots, because it pauses between its steps.
@@ -200,7 +224,7 @@ impl LogCore {
                 self.buffers.keep(block);
                 self.marker.complete(&marker);
             }
-            Background::Publish(done) => self.complete_publish(done),
+            Background::Publish(done, purpose) => self.complete_publish(done, purpose),
             Background::PurgeNames => self.complete_purge_names(),
             Background::PurgeFree { left } => self.complete_purge_free(left),
             Background::PurgeSync => self.complete_purge_sync(),

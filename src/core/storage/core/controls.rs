@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use super::LogCore;
+use super::background::Purpose;
 use super::interface::Report;
 use crate::ids::Zxid;
 use crate::storage::disk::{Disk, DiskError};
@@ -61,21 +62,42 @@ impl LogCore {
         if self.sync_log(disk, self.frames.durable.zxid)? {
             return Ok(false);
         }
+        // Each command reads the directory, and would take a lost file for one that never existed.
+        if !self.check_all_files(disk)? {
+            return Ok(true);
+        }
         match self.controls.0.pop_front() {
-            Some((_, Control::Truncate { to })) => self.do_truncate(disk, to)?,
-            Some((_, Control::SaveEpochs(change))) => {
-                self.reports.push_back(match epochs::save(disk, change) {
-                    Ok(()) => Report::EpochsSaved,
-                    Err(error @ StorageError::Disk(DiskError::Full { .. })) => Report::EpochsFailed { error },
-                    Err(error) => return Err(error),
-                });
+            Some((_, Control::Truncate { to })) => {
+                self.check_recoverable()?;
+                self.do_truncate(disk, to)?;
             }
+            Some((after, Control::SaveEpochs(change))) => match self.save_epochs(disk, change) {
+                // A file was deleted during the save. Repeat the save after the restore.
+                Err(StorageError::Disk(DiskError::NotFound { .. })) => {
+                    self.controls.0.push_front((after, Control::SaveEpochs(change)));
+                }
+                report => {
+                    self.guard.hold(report?);
+                    self.check_all_files(disk)?;
+                }
+            },
             Some((_, Control::Install { source, log_id })) => {
+                self.check_recoverable()?;
                 self.give_up_snapshot(disk)?;
-                self.begin_snapshot(disk, source, Some(log_id))?;
+                self.begin_snapshot(disk, source, Purpose::Install { log_id })?;
             }
             None => {}
         }
         Ok(true)
+    }
+
+    fn save_epochs(&mut self, disk: &mut dyn Disk, change: EpochChange) -> Result<Report, StorageError> {
+        let report = match epochs::save(disk, change) {
+            Ok(()) => Report::EpochsSaved,
+            Err(error @ StorageError::Disk(DiskError::Full { .. })) => Report::EpochsFailed { error },
+            Err(error) => return Err(error),
+        };
+        self.guard.read_small_files(disk)?;
+        Ok(report)
     }
 }

@@ -110,6 +110,9 @@ impl Frames {
 impl LogCore {
     /// Submits the next frame unless it has to wait. Returns whether a frame was submitted.
     pub(super) fn submit_append(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
+        if self.guard.needs_restore() {
+            return Ok(false);
+        }
         if self.frames.is_refused() {
             return self.append_again(disk);
         }
@@ -177,6 +180,7 @@ impl LogCore {
         self.purge.count_written(block.len());
         self.lead_snapshot(block.len());
         let operation = Operation::Write { offset, block, durable: self.options.force_sync };
+        self.guard.before_operation(disk, file)?;
         disk.submit(file, operation, TOKEN_APPEND)?;
         self.frames.write = FrameWrite::InFlight(Append { offset, after, opening });
         self.frames.end = after;
@@ -204,7 +208,7 @@ impl LogCore {
         if self.options.force_sync {
             self.frames.synced = self.frames.durable;
         }
-        self.reports.push_back(Report::Durable { through: self.frames.durable.zxid, took });
+        self.guard.hold(Report::Durable { through: self.frames.durable.zxid, took });
     }
 
     /// Syncs the log unless it is already synced through the given zxid. Returns whether an operation was started.

@@ -69,7 +69,7 @@ fn replace(disk: &mut dyn Disk, zxid: Zxid, log_id: u64, options: &Options) -> R
     match begin_segment(disk, sequence, options, log_id, Position::start(log_id, zxid), None) {
         Err(StorageError::Disk(error @ DiskError::Full { .. })) => return Ok(Rewritten::NoRoom(error)),
         begun => begun?,
-    }
+    };
     // The new segment exists, so the old state is now invalid. It stays invalid even if a remaining step fails. That
     // can happen on a full disk, because directory updates need space too.
     disk.sync_directory()?;

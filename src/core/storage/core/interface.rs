@@ -1,5 +1,7 @@
 //! Commands, reports and options of the log core.
 
+use std::fmt;
+
 use crate::ids::Zxid;
 use crate::storage::disk::{BLOCK_LEN, Took};
 use crate::storage::epochs::EpochChange;
@@ -145,6 +147,10 @@ pub enum Command {
     /// Write this version of the tree as a snapshot. The result is [`Report::SnapshotDone`] or
     /// [`Report::SnapshotFailed`].
     Snapshot(Box<dyn SnapshotSource>),
+    /// The caller's newest state, in answer to [`Report::SnapshotNeeded`] or before [`Command::Close`]. It may contain
+    /// uncommitted transactions, but all of them must have been appended. The log core writes it only if it replaces
+    /// an overwritten file, and reports neither [`Report::SnapshotDone`] nor [`Report::SnapshotFailed`].
+    EmergencySnapshot(Box<dyn SnapshotSource>),
     /// Remove all log records whose zxid is above `to`. This command runs after all earlier appends. It cancels a
     /// snapshot in progress, without a report.
     ///
@@ -171,8 +177,8 @@ pub enum Command {
     ///
     /// The log core keeps at most [`KEPT_BYTES_MAX`] bytes for other servers, and nothing while the disk is full.
     Keep(Option<Zxid>),
-    /// A periodic tick, roughly every 100 ms. The core checks for free space again. If the log is idle, the core also
-    /// writes the marker, which records how far the log is durable.
+    /// A periodic tick, roughly every 100 ms. The core checks for free space and for lost files. If the log is idle,
+    /// the core also writes the marker, which records how far the log is durable.
     Tick,
     /// Finish writing the accepted batches, record the log's last durable zxid in `log.marker`, then send
     /// [`Report::Closed`]. A snapshot in progress is canceled.
@@ -260,10 +266,53 @@ pub enum Report {
         /// The names of the removed files.
         files: Vec<String>,
     },
+    /// Another program has removed or changed files that recovery needs.
+    Files(FileEvent),
+    /// A file was overwritten, and only the caller's memory has its data. Nothing is acknowledged until the caller
+    /// sends [`Command::EmergencySnapshot`] with a state that is new enough. Every tick repeats this report.
+    SnapshotNeeded,
     /// Fatal storage error. Nothing is acknowledged after this report.
     Failed(StorageError),
     /// All admitted batches are durable, and the core has stopped.
     Closed,
+}
+
+/// A step from the loss of files to their restoration.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FileEvent {
+    /// Nothing is acknowledged from now until [`FileEvent::Restored`].
+    Lost {
+        /// The name of each file, and what has happened to it.
+        files: Vec<(String, Loss)>,
+    },
+    /// The files cannot be restored yet. Every tick tries again, without a further report.
+    RestoreFailed {
+        /// The cause.
+        error: StorageError,
+    },
+    /// All data is durable again.
+    Restored,
+}
+
+/// What another program has done to a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    /// The file was deleted or renamed.
+    Deleted,
+    /// Its name now belongs to another file.
+    Replaced,
+    /// Its length or modification time has changed.
+    Overwritten,
+}
+
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Deleted => "deleted or renamed",
+            Self::Replaced => "replaced",
+            Self::Overwritten => "modified",
+        })
+    }
 }
 
 #[cfg(test)]

@@ -2,12 +2,15 @@
 
 use super::LogCore;
 use super::background::Background;
+use super::guard::FileKind;
 use crate::ids::Zxid;
+use crate::storage::blocking::remove_if_present;
 use crate::storage::disk::{BLOCK_LEN, BlockBuf, Disk, DiskError, FileId, Operation};
 use crate::storage::log::marker::{MARKER_LEN, MARKER_NAME, Marker};
 
 pub(super) struct MarkerWriter {
-    file: MarkerFile,
+    /// `None` until the file exists. The guard owns the handle ([`super::guard`]).
+    file: Option<FileId>,
     /// The sequence number of the next marker to write.
     counter: u64,
     /// The zxid in the last marker that this `MarkerWriter` has written.
@@ -16,16 +19,8 @@ pub(super) struct MarkerWriter {
     due: Option<Zxid>,
 }
 
-#[derive(Clone, Copy)]
-enum MarkerFile {
-    Missing,
-    Closed,
-    Open(FileId),
-}
-
 impl MarkerWriter {
-    pub(super) fn new(file_exists: bool, counter: u64) -> Self {
-        let file = if file_exists { MarkerFile::Closed } else { MarkerFile::Missing };
+    pub(super) fn new(file: Option<FileId>, counter: u64) -> Self {
         Self { file, counter, marked: Zxid::ZERO, due: None }
     }
 
@@ -43,34 +38,41 @@ impl MarkerWriter {
         self.marked = marker.through.zxid;
     }
 
-    /// Opens or creates the marker file. Returns `None` if the disk is full. That is not an error, because the marker
-    /// only helps to detect corruption.
-    fn open(&mut self, disk: &mut dyn Disk) -> Result<Option<FileId>, DiskError> {
-        let file = match self.file {
-            MarkerFile::Open(file) => file,
-            MarkerFile::Closed => disk.open(MARKER_NAME)?,
-            MarkerFile::Missing => {
-                let file = match disk.create(MARKER_NAME, MARKER_LEN as u64) {
-                    Err(DiskError::Full { .. }) => return Ok(None),
-                    created => created?,
-                };
-                disk.sync_directory()?;
-                file
-            }
-        };
-        self.file = MarkerFile::Open(file);
-        Ok(Some(file))
-    }
-
-    pub(super) fn close(&mut self, disk: &mut dyn Disk) {
-        if let MarkerFile::Open(file) = self.file {
-            disk.close(file);
-            self.file = MarkerFile::Closed;
-        }
+    /// Call this when the guard has closed the file.
+    pub(super) fn forget_file(&mut self) {
+        self.file = None;
     }
 }
 
 impl LogCore {
+    /// Returns the marker file, and creates it if necessary. Returns `None` if the disk is full or the directory is
+    /// lost. That is not an error, because the marker only helps to detect corruption.
+    fn marker_file(&mut self, disk: &mut dyn Disk) -> Result<Option<FileId>, DiskError> {
+        if self.marker.file.is_none() {
+            let file = match disk.create(MARKER_NAME, MARKER_LEN as u64) {
+                Err(DiskError::Full { .. }) => return Ok(None),
+                Err(DiskError::NotFound { .. }) => {
+                    self.guard.request_check();
+                    return Ok(None);
+                }
+                created => created?,
+            };
+            self.guard.add(disk, FileKind::Marker, file, MARKER_LEN as u64);
+            self.marker.file = Some(file);
+            disk.sync_directory()?;
+        }
+        Ok(self.marker.file)
+    }
+
+    /// Gives up a lost marker file, and requests a new one.
+    pub(super) fn renew_marker(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
+        remove_if_present(disk, MARKER_NAME)?;
+        self.guard.close(disk, FileKind::Marker);
+        self.marker = MarkerWriter::new(None, self.marker.counter);
+        self.marker.request(self.frames.durable.zxid);
+        Ok(())
+    }
+
     /// Writes a marker if one is due. A marker records how far the log is durable. Returns whether a disk operation was
     /// started.
     pub(super) fn do_marker(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
@@ -83,7 +85,7 @@ impl LogCore {
         if synced.zxid <= self.marker.marked || synced.sequence == 0 {
             return Ok(false);
         }
-        let Some(file) = self.marker.open(disk)? else { return Ok(false) };
+        let Some(file) = self.marker_file(disk)? else { return Ok(false) };
         let marker = Marker { log_id: self.log_id, counter: self.marker.counter, through: synced };
         self.marker.counter += 1;
         let mut block = self.buffers.take().unwrap_or_else(|| BlockBuf::zeroed(BLOCK_LEN));

@@ -4,7 +4,7 @@
 //! reports results through [`LogCore::poll_report`]. A pinned thread drives it in a loop:
 //!
 //! ```text
-//! take commands ──▶ handle ──▶ step (again while it is true) ──▶ disk.wait ──▶ complete ──▶ poll_report ──▶ out
+//! take commands ──▶ handle ──▶ step (again while it is true) ──▶ disk.wait ──▶ complete ──▶ confirm ──▶ poll_report
 //! ```
 //!
 //! Group commit needs no timer. The log core writes records in units called frames, and only one frame at a time. The
@@ -31,11 +31,15 @@
 //! a failed sync does not help: it can succeed even though the data was lost.
 //!
 //! Acknowledged blocks are never rewritten, so a torn write can only damage unacknowledged data.
+//!
+//! Other programs may delete or change the files. The log core notices that before it acknowledges a write (`guard`),
+//! and makes the data durable again (`restore`).
 mod activity;
 mod background;
 mod buffers;
 mod controls;
 mod frames;
+mod guard;
 mod install;
 mod interface;
 mod kept;
@@ -45,6 +49,7 @@ mod opening;
 mod purge;
 mod refused;
 mod repair;
+mod restore;
 mod room;
 mod segments;
 mod snapshots;
@@ -62,7 +67,8 @@ pub use self::buffers::SPARE_BUFFERS_MAX;
 use self::buffers::SpareBuffers;
 use self::controls::{Control, Controls};
 use self::frames::Frames;
-pub use self::interface::{Command, KEPT_BYTES_MAX, Options, RECORD_LEN_MAX, Report, ShortSegments};
+use self::guard::Guard;
+pub use self::interface::{Command, FileEvent, KEPT_BYTES_MAX, Loss, Options, RECORD_LEN_MAX, Report, ShortSegments};
 pub use self::kept::KEPT_SUFFIX;
 use self::kept::Kept;
 use self::marker::MarkerWriter;
@@ -71,7 +77,7 @@ use self::room::Room;
 use self::segments::Segments;
 use self::snapshots::Snapshots;
 use self::zeroing::Zeroing;
-use super::disk::{BlockBuf, Completion, Disk, DiskError};
+use super::disk::{BlockBuf, Completion, Disk};
 use super::error::StorageError;
 use super::log::Batch;
 use super::log::format::RECORD_HEADER_LEN;
@@ -96,6 +102,7 @@ pub struct LogCore {
     segments: Segments,
     room: Room,
     controls: Controls,
+    guard: Guard,
 
     // The slot for the one background operation in flight, and the tasks that compete for that slot.
     background: BackgroundSlot,
@@ -179,10 +186,10 @@ impl LogCore {
     }
 
     /// When the oldest operation in flight was submitted. The log core has no clock, so this is a time that the caller
-    /// passed to [`Self::tell_time`].
+    /// passed to [`Self::tell_time`]. Restoring lost files counts as one operation, because writes wait for it.
     pub fn working_since(&self) -> Option<Instant> {
         let append = self.activity.appended_at().filter(|_| self.is_appending());
-        append.into_iter().chain(self.background.busy_since()).min()
+        append.into_iter().chain(self.background.busy_since()).chain(self.guard.lost_since()).min()
     }
 
     /// Whether any disk operation is still in progress.
@@ -206,12 +213,19 @@ impl LogCore {
         match command {
             Command::Append(batch) => self.handle_append(batch),
             Command::Snapshot(source) => self.snapshots.request(source),
+            Command::EmergencySnapshot(source) => {
+                self.snapshots.offer(source);
+                self.guard.request_check();
+            }
             Command::Truncate { to } => self.handle_control(Control::Truncate { to }),
             Command::SaveEpochs(change) => self.handle_control(Control::SaveEpochs(change)),
             Command::Install { source, log_id } => self.handle_control(Control::Install { source, log_id }),
             Command::Keep(after) => self.purge.keep_after(after),
             Command::Tick => self.handle_tick(),
-            Command::Close => self.life = Life::Closing,
+            Command::Close => {
+                self.life = Life::Closing;
+                self.guard.request_check();
+            }
         }
     }
 
@@ -228,6 +242,8 @@ impl LogCore {
 
     fn handle_tick(&mut self) {
         self.room.allow_retry();
+        self.guard.request_check();
+        self.request_emergency_snapshot();
         if self.activity.end_tick(self.is_quiet(), self.is_snapshotting()) {
             self.marker.request_if_newer(self.frames.durable.zxid);
             // The log is idle, so free its megabytes of spare buffers. Also resume zero-filling if it was stopped.
@@ -248,7 +264,7 @@ impl LogCore {
             return false;
         }
         match self.try_step(disk) {
-            Ok(again) => again && !self.has_ended(),
+            Ok(again) => (again || self.guard.is_check_due()) && !self.has_ended(),
             Err(error) => {
                 self.fail(error);
                 false
@@ -257,6 +273,12 @@ impl LogCore {
     }
 
     fn try_step(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
+        let was_lost = self.guard.needs_restore();
+        self.check_files(disk)?;
+        if self.guard.needs_restore() && !was_lost {
+            // Let the caller log the loss first, because restoring blocks this thread.
+            return Ok(true);
+        }
         // Background work (preallocation and snapshots) gets one turn for each log frame, so that constant load cannot
         // starve it. The work normally starts while the frame is being written. If the write completed too soon for
         // that, the work starts now, before the next frame.
@@ -304,10 +326,14 @@ impl LogCore {
         self.reports.push_back(Report::Failed(error));
     }
 
-    fn do_close(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
+    fn do_close(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
+        if !self.check_all_files(disk)? {
+            return Ok(true);
+        }
+        self.check_recoverable()?;
         self.give_up_snapshot(disk)?;
         self.marker.request_if_newer(self.frames.durable.zxid);
-        if self.do_marker(disk)? {
+        if self.do_marker(disk)? || self.guard.is_check_due() {
             return Ok(false);
         }
         self.close_files(disk);
@@ -319,8 +345,9 @@ impl LogCore {
     /// Closes all files. No I/O may be in flight on them.
     fn close_files(&mut self, disk: &mut dyn Disk) {
         self.stop_purging(disk);
-        self.segments.close(disk);
-        self.marker.close(disk);
+        self.guard.close_all(disk);
+        self.segments.forget_files();
+        self.marker.forget_file();
     }
 
     /// Waits for I/O in flight and releases the directory, so that it can be reopened. Appended records that are not

@@ -37,7 +37,7 @@ pub(super) fn unused_sequence(disk: &mut dyn Disk) -> Result<u64, DiskError> {
 
 /// Creates a segment that continues the log from the position `link`. The segment holds `records`, if there are any. It
 /// is written under a temporary name and then renamed atomically. The rename becomes durable only with the next
-/// directory sync.
+/// directory sync. Returns the new end of the log.
 ///
 /// If the disk is full, the log stays unchanged.
 pub(super) fn begin_segment(
@@ -47,10 +47,10 @@ pub(super) fn begin_segment(
     log_id: u64,
     link: Position,
     records: Option<BatchBuilder>,
-) -> Result<(), StorageError> {
+) -> Result<Position, StorageError> {
     let before = Position { sequence, offset: SEGMENT_HEADER_LEN as u64, ..link };
     let zxid_first = records.as_ref().and_then(BatchBuilder::first).unwrap_or(link.zxid);
-    let (frame, _) = match records.and_then(BatchBuilder::finish) {
+    let (frame, after) = match records.and_then(BatchBuilder::finish) {
         Some(batch) => batch.seal(log_id, before, false),
         None => base_frame(log_id, before),
     };
@@ -85,7 +85,7 @@ pub(super) fn begin_segment(
         return Err(error.into());
     }
     disk.rename(NEW_NAME, &name)?;
-    Ok(())
+    Ok(after)
 }
 
 /// The segment's header block and its first frame as one buffer.

@@ -8,6 +8,7 @@ use super::background::BackgroundSlot;
 use super::buffers::SpareBuffers;
 use super::controls::Controls;
 use super::frames::Frames;
+use super::guard::{FileKind, Guard};
 use super::interface::Options;
 use super::kept::Kept;
 use super::marker::MarkerWriter;
@@ -18,10 +19,12 @@ use super::segments::{Next, OpenSegment, Segments};
 use super::snapshots::Snapshots;
 use super::zeroing::Zeroing;
 use super::{Life, LogCore};
+use crate::ids::Zxid;
 use crate::storage::blocking::{remove_if_present, sync_now};
 use crate::storage::disk::{Disk, DiskError};
 use crate::storage::error::StorageError;
 use crate::storage::log::{LogTail, Position, segment_name};
+use crate::storage::retention::covered_segments;
 use crate::storage::unrepaired::UnrepairedLog;
 
 impl LogCore {
@@ -40,8 +43,13 @@ impl LogCore {
             Some(_) => tail.end,
             None => Position::start(log_id, tail.end.zxid),
         };
-        let next = open_prepared_segment(disk, &tail, &options)?;
-        let current = sync_newest_segments(disk, &tail, end)?;
+        let mut guard = Guard::default();
+        let next = open_prepared_segment(disk, &mut guard, &tail, &options)?;
+        let current = open_needed_segments(disk, &mut guard, &tail, end, snapshots.last().copied())?;
+        snapshots.last().map(|&zxid| guard.open(disk, FileKind::Snapshot(zxid))).transpose()?;
+        let marker = has_marker.then(|| guard.open(disk, FileKind::Marker)).transpose()?;
+        guard.read_small_files(disk)?;
+        guard.request_check();
         disk.sync_directory()?;
         let mut core = Self {
             options,
@@ -51,9 +59,10 @@ impl LogCore {
             segments: Segments::new(current, next, tail.segments),
             room: Room::new(),
             controls: Controls::default(),
+            guard,
             background: BackgroundSlot::default(),
             zeroing: Zeroing::new(),
-            marker: MarkerWriter::new(has_marker, tail.marker_counter),
+            marker: MarkerWriter::new(marker, tail.marker_counter),
             kept: Kept::found(kept, &snapshots),
             snapshots: Snapshots::new(snapshots),
             purge: Purge::with_leftovers(leftovers),
@@ -69,8 +78,8 @@ impl LogCore {
     /// truncation or installation creates a new segment, which may need the sequence number and the disk space of the
     /// preallocated one. No I/O may be in flight.
     pub(super) fn close_for_rewrite(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
-        if let Some(OpenSegment { file, sequence, .. }) = self.segments.next.take() {
-            disk.close(file);
+        if let Some(OpenSegment { sequence, .. }) = self.segments.next.take() {
+            self.guard.close(disk, FileKind::Segment(sequence));
             remove_if_present(disk, &segment_name(sequence))?;
             disk.sync_directory()?;
         }
@@ -99,6 +108,7 @@ impl LogCore {
         self.room.continue_from(&old.room);
         self.controls = old.controls;
         self.controls.limit_barriers(durable);
+        self.guard.continue_from(old.guard);
         self.buffers = old.buffers;
         self.zeroing = old.zeroing.restarted();
         self.marker.request(durable);
@@ -108,32 +118,48 @@ impl LogCore {
 
 /// Opens the segment that the server preallocated before it restarted, so that the log can use it next. Removes that
 /// segment instead if its length is outside the range that `options` allows.
-fn open_prepared_segment(disk: &mut dyn Disk, tail: &LogTail, options: &Options) -> Result<Next, DiskError> {
+fn open_prepared_segment(
+    disk: &mut dyn Disk,
+    guard: &mut Guard,
+    tail: &LogTail,
+    options: &Options,
+) -> Result<Next, DiskError> {
     let Some((sequence, len)) = tail.prepared else { return Ok(Next::Absent) };
     let name = segment_name(sequence);
     if !(options.segment_len_min()..=options.segment_len).contains(&len) {
         disk.remove(&name)?;
         return Ok(Next::Absent);
     }
-    let segment = OpenSegment::found(disk.open(&name)?, sequence, len, false);
+    let segment = OpenSegment::found(guard.open(disk, FileKind::Segment(sequence))?, sequence, len, false);
     sync_now(disk, segment.file)?;
     Ok(Next::Ready(segment))
 }
 
-/// Syncs the last two segments. `end` is the end of the recovered log. Returns the segment that contains `end`, if it
-/// is one of the two and can take more appends.
+/// Opens the segments that follow `snapshot`, and syncs the last two segments. `end` is the end of the recovered log.
+/// Returns the segment that contains `end`, if it can take more appends.
 ///
 /// A killed process may leave unsynced data in the last segment. Recovery has already replayed that data, so it must
 /// become durable now. If `force_sync` is off, the second-to-last segment may hold unsynced data too.
-fn sync_newest_segments(disk: &mut dyn Disk, tail: &LogTail, end: Position) -> Result<Option<OpenSegment>, DiskError> {
+fn open_needed_segments(
+    disk: &mut dyn Disk,
+    guard: &mut Guard,
+    tail: &LogTail,
+    end: Position,
+    snapshot: Option<Zxid>,
+) -> Result<Option<OpenSegment>, DiskError> {
     let mut current = None;
-    for &(sequence, _) in tail.segments.iter().rev().take(2) {
-        let file = disk.open(&segment_name(sequence))?;
-        sync_now(disk, file)?;
+    let needed = tail.segments.len() - snapshot.map_or(0, |zxid| covered_segments(&tail.segments, zxid));
+    for (age, &(sequence, _)) in tail.segments.iter().rev().take(needed.max(2)).enumerate() {
+        let file = match guard.open(disk, FileKind::Segment(sequence)) {
+            // Another program has just purged the segment.
+            Err(DiskError::NotFound { .. }) if age >= needed => continue,
+            opened => opened?,
+        };
+        if age < 2 {
+            sync_now(disk, file)?;
+        }
         if sequence == end.sequence && tail.is_appendable {
             current = Some(OpenSegment::found(file, sequence, disk.len(file)?, true));
-        } else {
-            disk.close(file);
         }
     }
     Ok(current)

@@ -18,8 +18,10 @@ use std::mem;
 
 use super::background::Background;
 use super::frames::{Append, FrameWrite};
+use super::guard::FileKind;
 use super::segments::Next;
 use super::{LogCore, TOKEN_APPEND};
+use crate::storage::blocking::remove_if_present;
 use crate::storage::disk::{BlockBuf, Disk, DiskError, Operation};
 use crate::storage::log::format::segment_name;
 
@@ -51,6 +53,7 @@ impl LogCore {
         };
         let file = self.segments.current.as_ref().expect("a frame was taken for a segment").file;
         let operation = Operation::Write { offset: append.offset, block, durable: self.options.force_sync };
+        self.guard.before_operation(disk, file)?;
         disk.submit(file, operation, TOKEN_APPEND)?;
         self.frames.write = FrameWrite::InFlight(append);
         self.activity.record_retry();
@@ -72,8 +75,8 @@ impl LogCore {
                 return Ok(false);
             }
         };
-        disk.close(segment.file);
-        disk.remove(&segment_name(segment.sequence))?;
+        self.guard.close(disk, FileKind::Segment(segment.sequence));
+        remove_if_present(disk, &segment_name(segment.sequence))?;
         disk.sync_directory()?;
         Ok(true)
     }

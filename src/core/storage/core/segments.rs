@@ -1,4 +1,4 @@
-//! Prepares segments in advance, so that an append does not change file metadata. Also closes full segments.
+//! Prepares segments in advance, so that an append does not change file metadata. Also syncs full segments.
 //!
 //! A segment is usable once its blocks are allocated and its name is durable. Appends do not wait until the segment is
 //! filled with zeros ([`super::zeroing`]).
@@ -11,6 +11,7 @@ use std::mem;
 
 use super::LogCore;
 use super::background::Background;
+use super::guard::FileKind;
 use crate::ids::Zxid;
 use crate::storage::disk::{BLOCK_LEN, Disk, DiskError, FileId, Operation};
 use crate::storage::log::Batch;
@@ -24,13 +25,13 @@ fn segment_len_for(batch: &Batch) -> u64 {
     (SEGMENT_HEADER_LEN + FrameLayout::of(batch.record_len_max()).len) as u64
 }
 
-/// The segment files of the log.
+/// The segment files of the log. The guard owns their handles ([`super::guard`]).
 pub(super) struct Segments {
     /// The segment that takes the appends.
     pub(super) current: Option<OpenSegment>,
     pub(super) next: Next,
-    /// Full segments. They are synced if necessary, and closed once they have no I/O in flight.
-    retired: Vec<Retired>,
+    /// Full segments that still need a sync, because they were written without `force_sync`.
+    retired: Vec<FileId>,
     /// The segments in use, oldest first. Each entry holds the segment's sequence number and the zxid before its first
     /// record.
     pub(super) in_use: Vec<(u64, Zxid)>,
@@ -51,12 +52,19 @@ impl Segments {
         self.current.iter_mut().chain(next).find(|segment| segment.sequence == sequence)
     }
 
-    /// Closes all files. No I/O may be in flight on them.
-    pub(super) fn close(&mut self, disk: &mut dyn Disk) {
-        let open = self.current.take().into_iter().chain(self.next.take()).map(|segment| segment.file);
-        for file in self.retired.drain(..).map(|retired| retired.file).chain(open) {
-            disk.close(file);
-        }
+    pub(super) fn has_next(&self) -> bool {
+        !matches!(self.next, Next::Absent)
+    }
+
+    /// Call this when the guard has closed all files.
+    pub(super) fn forget_files(&mut self) {
+        (self.current, self.next) = (None, Next::Absent);
+        self.retired.clear();
+    }
+
+    /// Call this when the guard closes a file.
+    pub(super) fn forget_retired(&mut self, file: FileId) {
+        self.retired.retain(|&retired| retired != file);
     }
 }
 
@@ -85,14 +93,6 @@ impl OpenSegment {
     pub(super) fn may_have_zeros(&self) -> bool {
         self.zeroed > 0
     }
-}
-
-/// A segment that is full: nothing is appended to it any more.
-#[derive(Clone, Copy)]
-struct Retired {
-    file: FileId,
-    /// Whether the whole segment is durable.
-    synced: bool,
 }
 
 /// The preparation state of the next segment.
@@ -147,8 +147,10 @@ impl LogCore {
         let Next::Ready(segment) = mem::replace(&mut self.segments.next, Next::Absent) else { return false };
         assert!(self.frames.end == self.frames.durable, "segment rolled with a frame in flight");
         self.frames.end = Position { sequence: segment.sequence, offset: SEGMENT_HEADER_LEN as u64, ..self.frames.end };
-        if let Some(full) = self.segments.current.replace(segment) {
-            self.segments.retired.push(Retired { file: full.file, synced: self.options.force_sync });
+        if let Some(full) = self.segments.current.replace(segment)
+            && !self.options.force_sync
+        {
+            self.segments.retired.push(full.file);
         }
         true
     }
@@ -193,8 +195,14 @@ impl LogCore {
                 self.purge_kept();
                 return Ok(false);
             }
+            // The directory has just been deleted.
+            Err(DiskError::NotFound { .. }) => {
+                self.guard.request_check();
+                return Ok(false);
+            }
             Err(error) => return Err(error),
         };
+        self.guard.add(disk, FileKind::Segment(sequence), file, len);
         self.segments.next =
             Next::Syncing(OpenSegment { file, sequence, len, zeroed: 0, settled: false, opened: false });
         self.submit_background(disk, file, Operation::Sync, Background::Reserve)?;
@@ -246,23 +254,14 @@ impl LogCore {
         };
     }
 
-    /// Closes the segments that are full. If one is not synced yet, starts a background sync for it and returns true. A
-    /// later call closes that segment.
+    /// Starts a background sync for a full segment that is not synced yet. Returns whether there is one.
     pub(super) fn do_retired(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
-        while let Some(&Retired { file, synced }) = self.segments.retired.first() {
-            if !synced {
-                self.submit_background(disk, file, Operation::Sync, Background::RetiredSync)?;
-                return Ok(true);
-            }
-            disk.close(file);
-            self.segments.retired.remove(0);
-        }
-        Ok(false)
+        let Some(&file) = self.segments.retired.first() else { return Ok(false) };
+        self.submit_background(disk, file, Operation::Sync, Background::RetiredSync)?;
+        Ok(true)
     }
 
     pub(super) fn complete_retired(&mut self) {
-        if let Some(segment) = self.segments.retired.first_mut() {
-            segment.synced = true;
-        }
+        self.segments.retired.remove(0);
     }
 }

@@ -13,9 +13,11 @@
 use std::time::Duration;
 
 use super::LogCore;
-use super::background::Background;
+use super::background::{Background, Purpose};
+use super::guard::FileKind;
 use super::interface::Report;
 use crate::ids::Zxid;
+use crate::storage::blocking::remove_if_present;
 use crate::storage::disk::{BlockBuf, Disk, DiskError, FileId, NameOperation, Operation};
 use crate::storage::error::StorageError;
 use crate::storage::snapshot::format::{SnapshotInfo, SnapshotWriter, installed_name, snapshot_name, temporary_name};
@@ -64,6 +66,8 @@ pub(super) struct Snapshots {
     pub(super) on_disk: Vec<Zxid>,
     /// A requested snapshot whose file is not created yet.
     waiting: Option<Box<dyn SnapshotSource>>,
+    /// The state for an emergency snapshot whose file is not created yet.
+    offered: Option<Box<dyn SnapshotSource>>,
     job: Option<SnapshotJob>,
     /// The number of snapshot bytes that must be written or verified before the next log frame may be written. This
     /// slows down a log that has grown too much during the snapshot. The value is 0 if the log need not wait.
@@ -72,12 +76,24 @@ pub(super) struct Snapshots {
 
 impl Snapshots {
     pub(super) fn new(on_disk: Vec<Zxid>) -> Self {
-        Self { on_disk, waiting: None, job: None, owed: 0 }
+        Self { on_disk, waiting: None, offered: None, job: None, owed: 0 }
     }
 
     pub(super) fn request(&mut self, source: Box<dyn SnapshotSource>) {
-        assert!(!self.is_busy(), "snapshot requested while another is in progress");
+        // The caller does not know whether an emergency snapshot is running.
+        let is_free = self.waiting.is_none() && self.job.as_ref().is_none_or(|job| job.purpose == Purpose::Emergency);
+        assert!(is_free, "snapshot requested while another is in progress");
         self.waiting = Some(source);
+    }
+
+    pub(super) fn offer(&mut self, source: Box<dyn SnapshotSource>) {
+        self.offered = Some(source);
+    }
+
+    /// The zxid of the emergency snapshot that is in progress or queued.
+    pub(super) fn emergency_zxid(&self) -> Option<Zxid> {
+        let running = self.job.as_ref().filter(|job| job.purpose == Purpose::Emergency).map(|job| job.info.zxid);
+        running.or_else(|| self.offered.as_ref().map(|source| source.info().zxid))
     }
 
     /// Whether a snapshot is in progress or queued.
@@ -97,6 +113,7 @@ impl Snapshots {
     pub(super) fn forget_work(&mut self) {
         self.job = None;
         self.waiting = None;
+        self.offered = None;
     }
 }
 
@@ -108,8 +125,7 @@ pub(super) struct SnapshotJob {
     is_of_another_history: bool,
     /// The name of the file that is being written.
     name: String,
-    /// The id of the new log that starts after this snapshot. Set only if the snapshot replaces the whole state.
-    install: Option<u64>,
+    purpose: Purpose,
     info: SnapshotInfo,
     file: FileId,
     writer: SnapshotWriter,
@@ -130,23 +146,12 @@ pub(super) struct SnapshotJob {
 
 impl SnapshotJob {
     fn is_install(&self) -> bool {
-        self.install.is_some()
+        matches!(self.purpose, Purpose::Install { .. })
     }
 
     /// Whether the snapshot can make progress without waiting for the log.
     fn is_copying(&self) -> bool {
         !matches!(self.step, SnapshotStep::Publish)
-    }
-
-    fn failed(&self, error: StorageError) -> Report {
-        failed(self.info.zxid, self.install, error)
-    }
-}
-
-fn failed(zxid: Zxid, install: Option<u64>, error: StorageError) -> Report {
-    match install {
-        None => Report::SnapshotFailed { zxid, error },
-        Some(_) => Report::InstallFailed { zxid, error },
     }
 }
 
@@ -167,8 +172,14 @@ impl LogCore {
     /// Runs the next slice of snapshot work. Returns whether more work can start without waiting for disk I/O to
     /// complete.
     pub(super) fn do_snapshot(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
-        if let Some(source) = self.snapshots.waiting.take() {
-            self.begin_snapshot(disk, source, None)?;
+        if self.snapshots.job.is_none() {
+            if let Some(source) = self.snapshots.offered.take() {
+                self.begin_snapshot(disk, source, Purpose::Emergency)?;
+                return Ok(true);
+            }
+            if let Some(source) = self.snapshots.waiting.take() {
+                self.begin_snapshot(disk, source, Purpose::Routine)?;
+            }
         }
         let Some(mut job) = self.snapshots.job.take() else { return Ok(false) };
         if let Some(now) = self.activity.now()
@@ -184,15 +195,7 @@ impl LogCore {
         }
         let work = self.snapshot_slice(disk, &mut job);
         match work {
-            Ok(Work::Done) => {
-                let Some(log_id) = job.install else {
-                    return self.publish(disk, job);
-                };
-                disk.close(job.file);
-                disk.sync_directory()?;
-                self.do_replace(disk, job.info.zxid, log_id, job.is_of_another_history)?;
-                Ok(true)
-            }
+            Ok(Work::Done) => self.finish_snapshot(disk, job),
             Ok(work) => {
                 let costs_device = matches!(work, Work::UnderWay);
                 if costs_device {
@@ -210,14 +213,42 @@ impl LogCore {
         }
     }
 
+    /// Puts a verified snapshot to use, unless another program has deleted it. Returns whether more work can start
+    /// without waiting for disk I/O to complete.
+    fn finish_snapshot(&mut self, disk: &mut dyn Disk, job: SnapshotJob) -> Result<bool, StorageError> {
+        if disk.stat(&job.name).map(|named| named.identity) != Some(disk.stat_open(job.file)?.identity) {
+            let error = DiskError::NotFound { file: job.name.clone() };
+            self.snapshots.job = Some(job);
+            self.abandon_snapshot(disk, error.into())?;
+            return Ok(true);
+        }
+        let Purpose::Install { log_id } = job.purpose else { return self.publish(disk, job) };
+        disk.close(job.file);
+        disk.sync_directory()?;
+        self.do_replace(disk, job.info.zxid, log_id, job.is_of_another_history)?;
+        Ok(true)
+    }
+
+    /// Drops the state that was offered for an emergency snapshot, unless it can replace the overwritten files.
+    pub(super) fn drop_useless_offer(&mut self) {
+        let is_useful = self.snapshots.offered.as_ref().is_some_and(|source| {
+            !self.is_rebuilding() && self.overwritten_file().is_some_and(|(zxid, _)| source.info().zxid >= zxid)
+        });
+        if !is_useful {
+            self.snapshots.offered = None;
+        }
+    }
+
     /// Returns the remaining pause before the next slice of the snapshot is written. There is no pause:
     /// - while a snapshot from the leader is being installed, because the whole server waits for that;
     /// - on a full disk, because writes wait for the purge that follows the snapshot;
+    /// - after a file was overwritten, because writes wait for the snapshot that replaces it;
     /// - if the log grows much faster than the snapshot, because the next start would have more log to replay.
     pub(super) fn rest_of_snapshot(&self, job: &SnapshotJob, now: Instant) -> Duration {
         let growth_max = (LOG_GROWTH_MAX * job.writer.offset() + LEEWAY).min(LOG_GROWTH_BYTES_MAX);
         let is_urgent = job.is_install()
             || self.room.is_full()
+            || self.guard.phase().is_some()
             || self.snapshots.owed > 0
             || self.room.consumed() - job.log_before > growth_max;
         match job.slice_at {
@@ -254,15 +285,17 @@ impl LogCore {
         &mut self,
         disk: &mut dyn Disk,
         source: Box<dyn SnapshotSource>,
-        install: Option<u64>,
+        purpose: Purpose,
     ) -> Result<(), DiskError> {
         let info = source.info();
-        let name = if install.is_some() { installed_name(info.zxid) } else { temporary_name(info.zxid) };
+        let (name, log_id) = match purpose {
+            Purpose::Install { log_id } => (installed_name(info.zxid), log_id),
+            Purpose::Routine | Purpose::Emergency => (temporary_name(info.zxid), self.log_id),
+        };
         let file = match disk.create(&name, 0) {
             Ok(file) => file,
-            Err(error @ DiskError::Full { .. }) => {
-                self.give_up_kept();
-                self.reports.push_back(failed(info.zxid, install, error.into()));
+            Err(error @ (DiskError::Full { .. } | DiskError::NotFound { .. })) => {
+                self.report_failed_snapshot(info.zxid, purpose, error.into());
                 return Ok(());
             }
             Err(error) => return Err(error),
@@ -271,10 +304,10 @@ impl LogCore {
             is_of_another_history: source.is_of_another_history(),
             source: Some(source),
             name,
-            install,
+            purpose,
             info,
             file,
-            writer: SnapshotWriter::new(install.unwrap_or(self.log_id), info),
+            writer: SnapshotWriter::new(log_id, info),
             step: SnapshotStep::Header,
             unsynced: 0,
             payload: Vec::with_capacity(SNAPSHOT_SLICE_LEN * 2),
@@ -347,7 +380,7 @@ impl LogCore {
                 }
                 Ok(Work::Again)
             }
-            SnapshotStep::Publish if job.install.is_some() => Ok(Work::Done),
+            SnapshotStep::Publish if matches!(job.purpose, Purpose::Install { .. }) => Ok(Work::Done),
             SnapshotStep::Publish if self.frames.durable.zxid < job.info.zxid => Ok(Work::UnderWay),
             SnapshotStep::Publish => Ok(if self.sync_log(disk, job.info.zxid)? { Work::UnderWay } else { Work::Done }),
         }
@@ -379,9 +412,9 @@ impl LogCore {
     fn publish(&mut self, disk: &mut dyn Disk, job: SnapshotJob) -> Result<bool, StorageError> {
         let zxid = job.info.zxid;
         match disk.rename(&job.name, &snapshot_name(zxid)) {
-            Ok(()) => disk.close(job.file),
-            // The disk is too full even for a rename, so abandon the snapshot.
-            Err(error @ DiskError::Full { .. }) => {
+            Ok(()) => self.guard.add(disk, FileKind::Snapshot(zxid), job.file, job.writer.offset()),
+            // The disk is too full even for a rename, or the file has just been deleted. Abandon the snapshot.
+            Err(error @ (DiskError::Full { .. } | DiskError::NotFound { .. })) => {
                 self.snapshots.job = Some(job);
                 self.abandon_snapshot(disk, error.into())?;
                 return Ok(true);
@@ -389,17 +422,20 @@ impl LogCore {
             Err(error) => return Err(error.into()),
         }
         let done = SnapshotDone { zxid, len: job.writer.offset(), records: job.writer.records() };
-        self.submit_names(disk, NameOperation::Sync, Background::Publish(done))?;
+        self.submit_names(disk, NameOperation::Sync, Background::Publish(done, job.purpose))?;
         Ok(false)
     }
 
     /// Called when the snapshot's final name is durable.
-    pub(super) fn complete_publish(&mut self, done: SnapshotDone) {
+    pub(super) fn complete_publish(&mut self, done: SnapshotDone, purpose: Purpose) {
         if !self.snapshots.on_disk.contains(&done.zxid) {
             self.snapshots.on_disk.push(done.zxid);
             self.snapshots.on_disk.sort_unstable();
         }
-        self.reports.push_back(Report::SnapshotDone(done));
+        if purpose == Purpose::Routine {
+            self.reports.push_back(Report::SnapshotDone(done));
+        }
+        self.guard.request_check();
         self.count_later_snapshot();
         self.choose_purge();
     }
@@ -407,19 +443,28 @@ impl LogCore {
     fn abandon_snapshot(&mut self, disk: &mut dyn Disk, error: StorageError) -> Result<(), DiskError> {
         let Some(job) = self.snapshots.job.take() else { return Ok(()) };
         disk.close(job.file);
-        disk.remove(&job.name)?;
-        self.give_up_kept();
-        self.reports.push_back(job.failed(error));
+        remove_if_present(disk, &job.name)?;
+        self.report_failed_snapshot(job.info.zxid, job.purpose, error);
         Ok(())
+    }
+
+    fn report_failed_snapshot(&mut self, zxid: Zxid, purpose: Purpose, error: StorageError) {
+        self.give_up_kept();
+        match purpose {
+            Purpose::Routine => self.reports.push_back(Report::SnapshotFailed { zxid, error }),
+            Purpose::Emergency => self.report_failed_restore(error),
+            Purpose::Install { .. } => self.reports.push_back(Report::InstallFailed { zxid, error }),
+        }
     }
 
     /// Cancels any waiting or running snapshot, and does not report the cancellation. Called when the core is closing,
     /// or when the state that the snapshot holds is being discarded.
     pub(super) fn give_up_snapshot(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         self.snapshots.waiting = None;
+        self.snapshots.offered = None;
         if let Some(job) = self.snapshots.job.take() {
             disk.close(job.file);
-            disk.remove(&job.name)?;
+            remove_if_present(disk, &job.name)?;
         }
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 mod background;
 mod kept;
+mod lost;
 mod refused;
 mod retention;
 mod short;
@@ -9,7 +10,7 @@ mod short;
 use super::*;
 use crate::ids::Epoch;
 use crate::storage::UnrepairedLog;
-use crate::storage::disk::BLOCK_LEN;
+use crate::storage::disk::{BLOCK_LEN, DiskError};
 use crate::storage::epochs::{self, EpochChange, Epochs};
 use crate::storage::log::format::{NEW_NAME, SEGMENT_LEN_MAX, segment_name, segment_sequence};
 use crate::storage::log::{BatchBuilder, LogIndex, LogTail, Replay};

@@ -109,7 +109,7 @@ impl Truncation {
         match begin_segment(disk, sequence, options, log_id, link, records) {
             Err(StorageError::Disk(error @ DiskError::Full { .. })) => return Ok(Rewritten::NoRoom(error)),
             begun => begun?,
-        }
+        };
         disk.sync_directory()?;
         // The truncation is now durable, so the segments that it made obsolete can be removed.
         for entry in disk.list()? {

@@ -27,8 +27,9 @@ pub(super) fn read_history(
             break;
         }
         let frames = match index.frames(disk, info, through) {
-            // `zoo-server purge` has just removed this old segment. The history is only shorter without it.
-            Err(StorageError::Disk(DiskError::NotFound { .. })) => break,
+            // Recovery has validated the segments that it needs. Another program may have just purged an older one, or
+            // replaced it with an outdated copy. The history is only shorter without it.
+            Err(StorageError::Disk(DiskError::NotFound { .. }) | StorageError::Damaged { .. }) => break,
             frames => frames?,
         };
         for records in frames.iter().rev() {

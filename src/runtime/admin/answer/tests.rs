@@ -303,7 +303,14 @@ fn mntr_uses_apaches_names_only() {
     status.monitor.figures = Figures::of(Counter::ALL, Measure::ALL, Latency::ALL);
     // These are the prefixes of the keys that this server adds to Apache's `mntr` output. The last one counts slow
     // fsyncs. Apache has that counter too, but since 3.5 it reports the counter only through its admin server.
-    let ours = ["zk_stage_", "zk_op_", "zk_audit_", "zk_write_slowdown_count", "zk_fsync_threshold_exceed_count"];
+    let ours = [
+        "zk_stage_",
+        "zk_op_",
+        "zk_audit_",
+        "zk_lost_data_files_count",
+        "zk_write_slowdown_count",
+        "zk_fsync_threshold_exceed_count",
+    ];
     let strangers: Vec<_> = answer(FourLetterCommand::Mntr, &status)
         .lines()
         .map(|line| line.split('\t').next().unwrap().to_owned())

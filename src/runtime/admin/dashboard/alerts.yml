@@ -105,6 +105,16 @@ groups:
             Log operations took longer than fsync.warningthresholdms. Stalls delay writes and can cause elections. Look
             for other users of the disk and for I/O limits, or move dataLogDir to a disk of its own.
 
+      - alert: ZooDataFilesLost
+        expr: increase(zoo_lost_data_files_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Another program removes or changes the data files of {{ $labels.instance }}."
+          description: >-
+            The running server restores them, but a stopped server would lose data. The log names the files. Replace
+            cleanup jobs with autopurge or "zoo-server purge".
+
       - alert: ZooSlowRequests
         # Prometheus stores either the native or the classic form of a histogram, so the rule asks for both.
         expr: >-

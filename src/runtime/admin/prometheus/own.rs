@@ -22,6 +22,7 @@ const LEARNERS_MAX: usize = 64;
 /// name and its help text.
 const COUNTERS: &[(Counter, &str, &str)] = &[
     (Counter::SlowSyncs, "zoo_slow_syncs_total", "Disk stalls longer than fsync.warningthresholdms."),
+    (Counter::LostFiles, "zoo_lost_data_files_total", "Needed data files that another program removed or changed."),
     (Counter::WriteSlowdowns, "zoo_write_slowdowns_total", "Times that the leader slowed writes for a joining voter."),
     (Counter::AuditWritten, "zoo_audit_written_total", "Records written to the audit log."),
     (Counter::AuditDropped, "zoo_audit_dropped_total", "Records that the audit log dropped."),

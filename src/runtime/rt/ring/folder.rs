@@ -1,20 +1,23 @@
 //! Opens and locks one folder, and chooses how its files are made durable.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Seek, Write};
+use std::fs::{self, File, Metadata, OpenOptions};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use thiserror::Error;
-use zoo_core::storage::disk::DiskError;
+use zoo_core::storage::disk::{DiskError, FileStat};
 
 use super::disk_error;
 use crate::rt::backend::{BackendError, Choice};
 
 /// The folder's lock file. It contains the owner's process id.
 pub const LOCK_FILE: &str = ".zoo-server.lock";
+
+/// Two changes within this time may leave the same modification time, because the kernel's file clock is coarse.
+const FILE_CLOCK_STEP: Duration = Duration::from_millis(20);
 
 /// Options of a [`Ring`](super::Ring).
 #[derive(Clone, Debug)]
@@ -119,6 +122,8 @@ pub(super) struct LockedFolder {
     pub(super) is_changed: bool,
     /// The lock on the folder. It is held until the ring is dropped.
     lock: File,
+    /// What [`Self::has_changed`] saw last, if any later change would differ from it.
+    seen: Option<FileStat>,
 }
 
 impl LockedFolder {
@@ -149,7 +154,48 @@ impl LockedFolder {
             durability: options.durability.unwrap_or_else(|| Durability::of_device(device)),
             is_changed: true,
             lock,
+            seen: None,
         })
+    }
+
+    /// Whether the folder or any name in it may have changed since the last call. It takes one system call.
+    pub(super) fn has_changed(&mut self) -> bool {
+        let Ok(metadata) = fs::metadata(&self.path) else { return true };
+        let stat = Some(file_stat(&metadata));
+        if stat == self.seen {
+            return false;
+        }
+        let age = |time| SystemTime::now().duration_since(time).unwrap_or_else(|ahead| ahead.duration());
+        self.seen = stat.filter(|_| metadata.modified().is_ok_and(|time| age(time) > FILE_CLOCK_STEP));
+        true
+    }
+
+    /// The path of the folder or of its lock file, if that path no longer leads to the open one.
+    pub(super) fn lost_path(&self) -> Option<PathBuf> {
+        let identity = |metadata: io::Result<Metadata>| metadata.ok().map(|metadata| file_stat(&metadata).identity);
+        let paths = [(self.path.clone(), &self.directory), (self.join(LOCK_FILE), &self.lock)];
+        let mut lost =
+            paths.into_iter().filter(|(path, open)| identity(fs::metadata(path)) != identity(open.metadata()));
+        lost.next().map(|(path, _)| path)
+    }
+
+    /// Creates and locks the folder again if it or its lock file is lost.
+    pub(super) fn reclaim(&mut self) -> Result<(), DiskError> {
+        if self.lost_path().is_none() {
+            return Ok(());
+        }
+        let is_missing = !self.path.exists();
+        // A folder that replaces this one may contain a hard link to the same lock file.
+        let _ = self.lock.unlock();
+        let options = Options { direct: self.direct, durability: Some(self.durability), ..Options::default() };
+        let fresh =
+            Self::open(&self.path, &options).map_err(|error| disk_error("reopen", ".", 0, &io::Error::other(error)))?;
+        if is_missing && let Ok(before) = self.directory.metadata() {
+            // The operator may have restricted the folder. Some file systems refuse this, and the data matters more.
+            let _ = fresh.directory.set_permissions(before.permissions());
+        }
+        *self = fresh;
+        Ok(())
     }
 
     pub(super) fn join(&self, name: &str) -> PathBuf {
@@ -183,6 +229,17 @@ impl Drop for LockedFolder {
     fn drop(&mut self) {
         let _ = self.lock.unlock();
     }
+}
+
+pub(super) fn file_stat(metadata: &Metadata) -> FileStat {
+    let modified = metadata.mtime().wrapping_mul(1_000_000_000).wrapping_add(metadata.mtime_nsec());
+    FileStat { identity: (metadata.dev(), metadata.ino()), modified }
+}
+
+/// The length of a file. Unlike `stat`, this does not read the modification time, which would make the next write
+/// update the inode (Linux 6.13). Reads and writes do not use the file position.
+pub(super) fn file_len(mut file: &File) -> io::Result<u64> {
+    file.seek(SeekFrom::End(0))
 }
 
 /// Whether two paths lead to one folder.

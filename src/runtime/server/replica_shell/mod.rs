@@ -99,6 +99,8 @@ pub(super) async fn run(replica: Replica, mut inbox: Receiver<ToReplicaInbox>, w
         shell.end_turn().await;
         shell.publish_condition(now.instant);
         if shell.stop_at.is_some_and(|stop_at| shell.replica.is_drained() || now.instant >= stop_at) {
+            shell.replica.offer_snapshot(now);
+            shell.output.perform(&mut shell.replica).await;
             break LogCommand::Core(Command::Close);
         }
     };

@@ -7,7 +7,7 @@ use std::time::Duration;
 use zoo_core::ids::Zxid;
 use zoo_core::latency::{Distribution, Stage, Stages};
 use zoo_core::replica::message::{Gathered, Part, Question, Standing};
-use zoo_core::storage::core::{Command, Report};
+use zoo_core::storage::core::{Command, FileEvent, Report};
 use zoo_core::storage::disk::Took;
 use zoo_core::time::Instant;
 
@@ -133,6 +133,7 @@ impl Stopwatch {
     pub(super) fn reported(&mut self, report: &Report, now: Instant) {
         match *report {
             Report::Durable { through, took } => self.wrote(through, took),
+            Report::Files(FileEvent::Lost { ref files }) => self.figures.add(Counter::LostFiles, files.len() as u64),
             Report::SnapshotDone(_) | Report::SnapshotFailed { .. } => {
                 if let Some(begun) = self.snapshot_begun.take() {
                     self.figures.record(Measure::SnapshotTime, now.since(begun).as_micros() as u64);
