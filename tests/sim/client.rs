@@ -8,6 +8,7 @@
 //! - a write's response matches the committed transaction of that request, including its outcome;
 //! - a read shows exactly the committed state at the zxid in its header. After a `sync`, that state includes every
 //!   write that was answered to any client before the `sync` was sent;
+//! - the first response of a resumed session shows each write of its earlier connections, or that write never succeeds;
 //! - a watch event, one-shot or persistent, arrives before any response that could show its change. A persistent watch
 //!   reports every change.
 
@@ -90,6 +91,8 @@ pub struct Client {
     pending: VecDeque<Pending>,
     /// Calls in flight, by xid. A multi has several calls.
     calls: BTreeMap<i32, Vec<Call>>,
+    /// The xids of the session's writes that were in flight on lost connections, until the next response.
+    unanswered: Vec<i32>,
     /// The lowest zxid that a read may show.
     floor: Zxid,
     /// The time at which the client sent its most recently answered `sync` on this connection. Later reads must not
@@ -160,6 +163,7 @@ impl Client {
             next_xid: 1,
             pending: VecDeque::new(),
             calls: BTreeMap::new(),
+            unanswered: Vec::new(),
             floor: Zxid::ZERO,
             synced_since: None,
             data_watches: BTreeMap::new(),
@@ -260,6 +264,7 @@ impl Client {
         self.link = Link::None;
         self.is_over = false;
         self.pending.clear();
+        self.unanswered.extend(self.calls.keys().filter(|_| self.session != SessionId::NONE));
         history.extend(std::mem::take(&mut self.calls).into_values().flatten());
         self.synced_since = None;
         if std::mem::take(&mut self.is_closing) {
@@ -272,6 +277,7 @@ impl Client {
         self.session = SessionId::NONE;
         self.password = vec![0; 16];
         self.timeout_ms = 0;
+        self.unanswered.clear();
         self.data_watches.clear();
         self.child_watches.clear();
         self.persistent = None;
@@ -600,6 +606,7 @@ impl Client {
         }
         if header.zxid.0 > 0 {
             self.saw(&pending, header.zxid, sight.ledger)?;
+            self.unanswered.drain(..).try_for_each(|xid| sight.ledger.resumed(self.session, xid, header.zxid))?;
         }
         self.judge(&pending, header, &mut reader, sight)
             .map_err(|error| format!("{} of {:?}: {error}", pending.op, pending.path))?;

@@ -164,6 +164,8 @@ pub struct Ledger {
     floors: BTreeMap<(SessionId, i32), Zxid>,
     /// Requests that were answered as not executed.
     refused: BTreeSet<(SessionId, i32)>,
+    /// Unanswered writes of lost connections that the resumed session did not see. They must never succeed.
+    overtaken: BTreeSet<(SessionId, i32)>,
     /// The newest zxid in any response to a write.
     pub answered: Zxid,
     /// The newest committed reconfiguration.
@@ -190,6 +192,7 @@ impl Ledger {
             by_request: BTreeMap::new(),
             floors: BTreeMap::new(),
             refused: BTreeSet::new(),
+            overtaken: BTreeSet::new(),
             answered: Zxid::ZERO,
             reconfigured: None,
             checks_quorum: true,
@@ -285,6 +288,19 @@ impl Ledger {
             return Err(format!("request {cxid} of {session} was refused and is done at {}", entry.logged.zxid));
         }
         self.refused.insert((session, cxid));
+        Ok(())
+    }
+
+    /// Call this when a resumed session first sees a state, at `shown`, for each write that got no response on an
+    /// earlier connection. That state must contain the write, or the write must never succeed.
+    pub fn resumed(&mut self, session: SessionId, cxid: i32, shown: Zxid) -> Verdict {
+        match self.of_request(session, cxid) {
+            Some(entry) if entry.err == ErrorCode::OK && entry.logged.zxid > shown => {
+                return Err(format!("it resumes at {shown}, before its request {cxid} at {}", entry.logged.zxid));
+            }
+            Some(_) => {}
+            None => _ = self.overtaken.insert((session, cxid)),
+        }
         Ok(())
     }
 
@@ -472,6 +488,9 @@ impl Ledger {
         }
         if err == ErrorCode::OK && self.refused.contains(&request) {
             return Err(format!("{zxid} does what its client was told is not done"));
+        }
+        if err == ErrorCode::OK && self.overtaken.contains(&request) {
+            return Err(format!("request {} of {} became {zxid} after the session had resumed", request.1, request.0));
         }
         // Skip the requests of a double (a second handle of the session). Its xids start at `FIRST_XID`, and may
         // repeat.
