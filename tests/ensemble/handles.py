@@ -7,7 +7,9 @@ servers, including a server with itself, a session is opened on the first and re
 - close: the second ends the session, and the first is closed; or the first does, and the second is closed;
 - expire: the second goes silent and the first keeps pinging, but the session still expires;
 - xids: the client restarts its xids while writes are in flight, and still gets the response to its own request. This
-  case runs only if the second server is ours.
+  case runs only if the second server is ours;
+- order: the client's first read shows all writes of its old connection that ever succeed. Otherwise a lock recipe would
+  miss its own znode and wait behind it. This case also runs only if the second server is ours.
 
 Apache's followers keep a connection that the session has left, and Apache's leader counts its pings. So if an Apache
 server is involved, the first three cases check only that the end of the session reaches the client.
@@ -165,6 +167,25 @@ def check_restarted_xids(first, second):
     return []
 
 
+def check_order(first, second):
+    """Describes what is wrong."""
+    for _ in range(RECONNECTS):
+        older = Client(first.host, first.port, timeout_ms=LIVES_MS, answer_seconds=PATIENCE_SECONDS)
+        _, path = older.create(f"/order-{next(Pair.numbers)}", flags=1)
+        older.socket.send(frame(request(older.next_xid, Op.SET_DATA, set_data_body(path, b"", -1))) * WRITES_IN_FLIGHT)
+        ticket = older.ticket() | {"next_xid": older.next_xid + 1, "last_zxid": 0}
+        newer = Client(second.host, second.port, answer_seconds=PATIENCE_SECONDS, **ticket)
+        try:
+            seen = newer.exists(path)
+            _, later = newer.set(path, b"")
+        finally:
+            newer.end()
+            older.drop()
+        if not seen or seen["version"] + 1 != later["version"]:
+            return [f"the first read shows {seen and seen['version']} of {later['version'] - 1} earlier writes"]
+    return []
+
+
 def judge(servers, leader, name):
     """Checks all pairs of these servers."""
     def wrong_with(pair):
@@ -173,7 +194,7 @@ def judge(servers, leader, name):
         wrong = check(first, second, watcher, "zoo" == first.kind == leader.kind)
         watcher.end()
         if second.kind == "zoo":
-            wrong += check_restarted_xids(first, second)
+            wrong += check_restarted_xids(first, second) + check_order(first, second)
         return wrong
 
     pairs = list(itertools.product(servers, repeat=2))

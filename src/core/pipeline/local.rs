@@ -179,6 +179,15 @@ impl Pipeline {
         self.sessions.owner(session).or_else(|| Some(self.awaited.get(&session)?.owner))
     }
 
+    /// On a learner: whether a global or local session no longer belongs to `connection`. A global session without an
+    /// owner has left all its connections, because they date from before the last change of role.
+    pub fn has_left(&self, session: SessionId, connection: Owner) -> bool {
+        match self.owner_here(session).or_else(|| self.local.owner(session)) {
+            Some(owner) => owner != connection,
+            None => self.sessions.is_unowned(session),
+        }
+    }
+
     /// Returns the sessions that were active since the last call. A learner reports them in its reply to the leader's
     /// ping.
     pub fn take_touched(&mut self) -> Vec<(SessionId, i32)> {

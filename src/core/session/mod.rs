@@ -477,6 +477,11 @@ impl Sessions {
         self.by_id.get(&id)?.owner
     }
 
+    /// Whether the session exists, but no connection has owned it since the last restart or change of role.
+    pub fn is_unowned(&self, id: SessionId) -> bool {
+        self.by_id.get(&id).is_some_and(|session| session.owner.is_none())
+    }
+
     /// Changes the owner. Fails if the session is unknown or closing.
     pub fn set_owner(&mut self, id: SessionId, owner: Owner) -> Result<(), SessionError> {
         let session = self.by_id.get_mut(&id).ok_or(SessionError::Unknown)?;

@@ -38,15 +38,24 @@ pub(crate) fn reply_reopened(core: &mut Core, connection: ConnectionId, session:
     match reopened {
         Reopened::Refused => core.reply(connection, ReplyKind::Refused),
         Reopened::Ok { timeout_ms, previous_owner } => {
-            if let Some(previous) = previous_owner.and_then(local_connection) {
-                core.turn_away(previous);
-            }
-            // Send the session's current password. It may differ from the one that the client sent, because the key for
-            // session passwords may have changed.
-            let password = core.pipeline().password_of(session);
-            core.reply(connection, ReplyKind::Opened { session, timeout_ms, password });
+            close_previous(core, previous_owner);
+            reply_resumed(core, connection, session, timeout_ms);
         }
     }
+}
+
+/// Closes the connection that a resumed session has left, if it is a connection to this server.
+pub(crate) fn close_previous(core: &mut Core, previous_owner: Option<Owner>) {
+    if let Some(previous) = previous_owner.and_then(local_connection) {
+        core.turn_away(previous);
+    }
+}
+
+pub(crate) fn reply_resumed(core: &mut Core, connection: ConnectionId, session: SessionId, timeout_ms: i32) {
+    // Send the session's current password. It may differ from the one that the client sent, because the key for session
+    // passwords may have changed.
+    let password = core.pipeline().password_of(session);
+    core.reply(connection, ReplyKind::Opened { session, timeout_ms, password });
 }
 
 /// Notes that a client is active, which keeps its session alive. If the session has ended or moved, this function

@@ -1,12 +1,21 @@
 //! Forwards the requests of a learner's clients to the leader, and builds the responses from the leader's transactions.
+//!
+//! A resumed session sees each write of its earlier connections, or that write never succeeds. Otherwise a lock recipe
+//! would miss its own znode, create a second one and wait behind the first. Resuming therefore takes three steps:
+//!
+//! 1. This server stops forwarding the requests of the session's old connection.
+//! 2. The leader revalidates the session, and from then on rejects its requests from other servers. A local session
+//!    skips this step, because no other server knows it.
+//! 3. This server sends a `sync`, and answers the handshake when the leader has answered that. By then, it has applied
+//!    every write that the leader accepted earlier.
 
 use std::collections::{HashMap, VecDeque};
 
 use foldhash::fast::FixedState;
 
-use super::waiting::{SyncDone, Waiting, WaitingLines};
+use super::waiting::{Resumed, SyncDone, Waiting, WaitingLines};
 use crate::ids::SessionId;
-use crate::pipeline::{CONFIG_PATH, Followed, LearnerReopened, Route, begins_end};
+use crate::pipeline::{CONFIG_PATH, Followed, LearnerReopened, Reopened, Route, begins_end};
 use crate::replica::batch::ReplyKind;
 use crate::replica::core::{Core, clients, request_of};
 use crate::replica::message::{Connect, ConnectionId, Write};
@@ -59,7 +68,7 @@ impl Forwarding {
     /// Forwards a client's request to the leader, unless this server can answer the request itself. In both cases, the
     /// client receives its responses in the order of its requests.
     pub(super) fn forward_write(&mut self, core: &mut Core, zab: &mut Learner, bodies: &[u8], write: &Write) {
-        if self.waiting.has_moved(write.session, write.connection) {
+        if self.has_moved(core, write) {
             // The session has moved to another connection, so close this one. Apache would have closed it already.
             return core.turn_away(write.connection);
         }
@@ -86,9 +95,6 @@ impl Forwarding {
                     };
                     self.waiting.push_sync(write.session, waiting, path.map(|path| path.into_owned()));
                 } else {
-                    while self.waiting.push_fence_if_needed(write.session) {
-                        request_sync(zab, write.session);
-                    }
                     self.waiting.push(write.session, waiting);
                 }
                 // Forward a write at once, even if an earlier `sync` from the same client is still unanswered. Any
@@ -97,6 +103,14 @@ impl Forwarding {
                 zab.request(write.session, write.xid.0, write.op, request.body, write.identities.to_vec());
             }
         }
+    }
+
+    /// Whether the write's session has left the write's connection, or is about to. The client may since have sent
+    /// newer requests through another server, so the write would run out of order.
+    fn has_moved(&self, core: &Core, write: &Write) -> bool {
+        let is_returning = |line: &VecDeque<Returning>| line.iter().any(|returning| returning.is_checked);
+        self.revalidating.get(&write.session).is_some_and(is_returning)
+            || core.pipeline().has_left(write.session, write.connection.owner())
     }
 
     /// Sends the leader a `sync` that no client requested. The request carries `session` as its session id.
@@ -111,6 +125,10 @@ impl Forwarding {
         match self.waiting.sync_done(core.pipeline().zxid()) {
             Some(SyncDone::Own) => return true,
             Some(SyncDone::Of(session)) => self.answer_ready(core, session),
+            Some(SyncDone::Resume(Resumed { session, connection, timeout_ms })) => {
+                // If the session has ended or moved again meanwhile, the connection is closed and gets no response.
+                clients::reply_resumed(core, connection, session, timeout_ms);
+            }
             None => {}
         }
         false
@@ -187,11 +205,8 @@ impl Forwarding {
             return core.reply(connection, ReplyKind::Refused);
         };
         match core.pipeline_mut().reopen_as_learner(now, session, &password, connect.timeout_ms, connection.owner()) {
-            LearnerReopened::Here(reopened) => clients::reply_reopened(core, connection, session, reopened),
+            LearnerReopened::Here(reopened) => self.resume(core, zab, connection, session, reopened),
             LearnerReopened::AskLeader { timeout_ms } => {
-                // Stop forwarding the requests that remain on the session's old connection. The client may since have
-                // sent newer requests through another server, so the old ones would run out of order.
-                self.waiting.moved(session, connection);
                 let returning = Returning { connection, timeout_ms, is_checked: true };
                 self.revalidating.entry(session).or_default().push_back(returning);
                 zab.revalidate(session, timeout_ms, None);
@@ -202,6 +217,24 @@ impl Forwarding {
                 zab.revalidate(session, timeout_ms, Some(&password));
             }
         }
+    }
+
+    /// Closes the session's old connection, and sends the `sync` that the handshake waits for. Refuses the handshake at
+    /// once if the session was not reopened.
+    fn resume(
+        &mut self,
+        core: &mut Core,
+        zab: &mut Learner,
+        connection: ConnectionId,
+        session: SessionId,
+        reopened: Reopened,
+    ) {
+        let Reopened::Ok { timeout_ms, previous_owner } = reopened else {
+            return core.reply(connection, ReplyKind::Refused);
+        };
+        clients::close_previous(core, previous_owner);
+        self.waiting.push_resume(Resumed { session, connection, timeout_ms });
+        request_sync(zab, session);
     }
 
     /// Removes and returns the client that has waited longest for the leader to revalidate this session.
@@ -215,26 +248,16 @@ impl Forwarding {
     }
 
     /// Handles the leader's response to a session revalidation.
-    pub(super) fn handle_revalidated(&mut self, core: &mut Core, session: SessionId, is_valid: bool) {
-        let Some(Returning { connection, timeout_ms, is_checked }) = self.take_returning(session) else { return };
-        if !is_checked && !is_valid {
-            // The client has not proven that it owns the session, so leave the session's existing connection untouched.
-            return core.reply(connection, ReplyKind::Refused);
-        }
-        if !is_checked {
-            self.waiting.moved(session, connection);
-        }
-        if is_valid || self.revalidating.contains_key(&session) {
-            // Drop the old connection's pending requests. They may never be answered, and would then block the new
-            // connection. Their transactions may still arrive, which is why the new connection needs a fence.
-            self.waiting.forget_requests(session);
-        } else {
-            // Forget the invalid session now, because no closeSession will ever remove it. Otherwise clients could leak
-            // memory by sending made-up session ids.
-            self.waiting.forget(session);
-        }
+    pub(super) fn handle_revalidated(
+        &mut self,
+        core: &mut Core,
+        zab: &mut Learner,
+        session: SessionId,
+        is_valid: bool,
+    ) {
+        let Some(Returning { connection, timeout_ms, .. }) = self.take_returning(session) else { return };
         let now = core.now().instant;
         let reopened = core.pipeline_mut().revalidated(now, session, timeout_ms, connection.owner(), is_valid);
-        clients::reply_reopened(core, connection, session, reopened);
+        self.resume(core, zab, connection, session, reopened);
     }
 }

@@ -379,7 +379,7 @@ impl Following {
             }
             LearnerAction::HandoverConfirmed => self.reconfiguration.end_handover_wait(cx)?,
             LearnerAction::Revalidated { session, valid } => {
-                self.forwarding.handle_revalidated(cx.core, session, valid)
+                self.forwarding.handle_revalidated(cx.core, &mut self.zab, session, valid);
             }
             LearnerAction::MovedAway { session } => {
                 if let Some(owner) = cx.core.pipeline().owner_here(session) {

@@ -6,13 +6,9 @@
 //! The leader answers a write with a committed transaction, which carries the request's session and cxid. It answers
 //! `sync` requests with SYNC packets, in the order of those requests.
 //!
-//! Session and cxid do not identify a request uniquely, because some clients restart their xids on each connection. A
-//! transaction from an earlier connection could then look like the answer to a new request. A *fence* prevents this: it
-//! is a `sync` that the learner sends before the first write of a resumed session. The leader answers the fence after
-//! all earlier transactions and before that write. Until then, no transaction answers a request of the session.
-//!
-//! A learner also sends a fence before the first write that it forwards after connecting to a leader. Local sessions
-//! survive that reconnect, but their queues do not. So transactions of forgotten requests may still arrive.
+//! A resumed session sends no request until the leader has answered a `sync` for its handshake
+//! ([`WaitingLines::push_resume`]). The leader answers after the transactions of all earlier connections. So these
+//! cannot look like the answer to a new request, although some clients restart their xids on each connection.
 //!
 //! An old request can still reach the leader later, through the session's previous server. The leader rejects it with
 //! SESSION_MOVED. If that error matches a new request, the learner closes the connection without a response.
@@ -151,10 +147,8 @@ impl Waiting {
 enum Sync {
     /// A client's request. The response repeats `path`.
     Client { session: SessionId, connection: ConnectionId, xid: Xid, path: Option<String> },
-    /// A fence before the first write on this connection. See the module documentation.
-    Fence { session: SessionId, connection: ConnectionId },
-    /// The fence before this learner's first write.
-    FirstFence,
+    /// The handshake of a resumed session.
+    Resume(Resumed),
     /// A request of this server that belongs to no client.
     Own,
 }
@@ -164,35 +158,26 @@ enum Sync {
 pub(super) enum SyncDone {
     /// An entry in this session's queue. Responses may now be ready at the front of that queue.
     Of(SessionId),
+    /// A handshake from [`WaitingLines::push_resume`].
+    Resume(Resumed),
     /// A request from [`WaitingLines::push_own_sync`].
     Own,
 }
 
-/// The newest connection of a session that was resumed on this server.
-struct Resumed {
-    connection: ConnectionId,
-    has_fence: bool,
-}
-
-/// The state of [`Sync::FirstFence`].
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum FirstFence {
-    #[default]
-    Unsent,
-    Sent,
-    Answered,
+/// A session that has moved to a new connection, whose handshake is not answered yet.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Resumed {
+    pub(super) session: SessionId,
+    pub(super) connection: ConnectionId,
+    pub(super) timeout_ms: i32,
 }
 
 /// The unanswered client requests, in one queue per session.
 #[derive(Default)]
 pub(super) struct WaitingLines {
     lines: HashMap<SessionId, VecDeque<Waiting>, FixedState>,
-    /// For each session that was resumed on this server, its newest connection. An entry is kept until the session
-    /// ends.
-    newest: HashMap<SessionId, Resumed, FixedState>,
     /// The `sync` requests that the leader has not answered yet, in the order in which they were sent.
     syncs: VecDeque<Sync>,
-    first_fence: FirstFence,
 }
 
 impl WaitingLines {
@@ -212,35 +197,15 @@ impl WaitingLines {
         self.syncs.push_back(Sync::Own);
     }
 
-    /// Queues a fence if the session's next write still lacks one. Call this before queuing a write, until it returns
-    /// false. For each true result, the caller must send the leader a `sync` before that write.
-    #[must_use]
-    pub(super) fn push_fence_if_needed(&mut self, session: SessionId) -> bool {
-        if self.first_fence == FirstFence::Unsent {
-            self.first_fence = FirstFence::Sent;
-            self.syncs.push_back(Sync::FirstFence);
-            return true;
-        }
-        let Some(resumed) = self.newest.get_mut(&session).filter(|resumed| !resumed.has_fence) else { return false };
-        resumed.has_fence = true;
-        let connection = resumed.connection;
-        self.syncs.push_back(Sync::Fence { session, connection });
-        self.push(session, Waiting::new(connection, Xid(0), OpCode::SYNC));
-        true
+    /// Queues the `sync` that precedes the response to a handshake. Drops the requests of the session's old connection,
+    /// which may never be answered and would then block the new connection.
+    pub(super) fn push_resume(&mut self, resumed: Resumed) {
+        self.forget(resumed.session);
+        self.syncs.push_back(Sync::Resume(resumed));
     }
 
-    /// Records a session's new connection. Requests on older connections are rejected from now on.
-    pub(super) fn moved(&mut self, session: SessionId, connection: ConnectionId) {
-        self.newest.insert(session, Resumed { connection, has_fence: false });
-    }
-
-    /// Whether the session was resumed on a connection other than `connection`.
-    pub(super) fn has_moved(&self, session: SessionId, connection: ConnectionId) -> bool {
-        self.newest.get(&session).is_some_and(|newest| newest.connection != connection)
-    }
-
-    /// Completes the oldest `sync`. All transactions up to `zxid` must already be applied. Returns `None` for the first
-    /// fence, and if the session's queue no longer holds the request.
+    /// Completes the oldest `sync`. All transactions up to `zxid` must already be applied. Returns `None` if the
+    /// session's queue no longer holds the request.
     pub(super) fn sync_done(&mut self, zxid: Zxid) -> Option<SyncDone> {
         // The leader answers in order, so the answer belongs to the connection's first unanswered `sync`.
         let is_open_sync = |waiting: &Waiting, connection| {
@@ -248,16 +213,7 @@ impl WaitingLines {
         };
         match self.syncs.pop_front()? {
             Sync::Own => Some(SyncDone::Own),
-            Sync::FirstFence => {
-                self.first_fence = FirstFence::Answered;
-                None
-            }
-            Sync::Fence { session, connection } => {
-                let line = self.lines.get_mut(&session)?;
-                // The write after the fence is still in the queue, so the queue does not become empty.
-                line.remove(line.iter().position(|waiting| is_open_sync(waiting, connection))?);
-                Some(SyncDone::Of(session))
-            }
+            Sync::Resume(resumed) => Some(SyncDone::Resume(resumed)),
             Sync::Client { session, connection, xid, path } => {
                 let waiting = self.lines.get_mut(&session)?.iter_mut().find(|it| is_open_sync(it, connection))?;
                 let mut frame = Vec::new();
@@ -270,9 +226,7 @@ impl WaitingLines {
 
     /// Returns the request that the transaction with this header answers. Only a session's oldest request qualifies.
     pub(super) fn front(&self, header: &TxnHeader) -> Option<&Waiting> {
-        let front = self.lines.get(&header.session)?.front().filter(|front| front.is_answered_by(header))?;
-        // A new session has no earlier transactions, so its handshake needs no fence.
-        (self.first_fence != FirstFence::Sent || front.op == OpCode::CREATE_SESSION).then_some(front)
+        self.lines.get(&header.session)?.front().filter(|front| front.is_answered_by(header))
     }
 
     /// Removes and returns the request that [`Self::front`] finds.
@@ -307,17 +261,11 @@ impl WaitingLines {
         Some((self.pop(session)?, answer))
     }
 
-    /// Drops the session's waiting requests. The session's newest connection stays recorded in `newest`.
-    pub(super) fn forget_requests(&mut self, session: SessionId) {
-        self.lines.remove(&session);
-    }
-
-    /// Forgets a session that will get no more responses. The session's requests stay in the `syncs` queue, because the
+    /// Drops the session's waiting requests. Its `sync` requests stay in the `syncs` queue, because the
     /// leader will still answer them. Each SYNC packet from the leader is matched to the oldest request in that queue.
     /// Removing a request would therefore match later packets to the wrong requests.
     pub(super) fn forget(&mut self, session: SessionId) {
         self.lines.remove(&session);
-        self.newest.remove(&session);
     }
 }
 

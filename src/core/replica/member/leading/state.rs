@@ -642,6 +642,10 @@ impl Leading {
                     primary::handle_connect(self, cx.core, connect);
                 }
             }
+            // The connection dates from before this term, and the session may have been resumed elsewhere since.
+            ClientRequest::Write(write) if cx.core.pipeline().sessions().is_unowned(write.session) => {
+                cx.core.turn_away(write.connection);
+            }
             ClientRequest::Write(write) => {
                 self.prepare_reconfiguration(cx, write.op);
                 primary::handle_write(self, cx.core, bodies, write)?;
@@ -836,6 +840,8 @@ impl Primary for Leading {
             // The session was on a learner. Notify that learner, so that it closes the old connection.
             self.zab.moved_away(LinkId(link), session);
         }
+        // A leader that has been replaced would lack the writes that the session sent to its successor.
+        self.on_sync(core);
     }
 
     fn on_ending(&mut self, core: &mut Core, session: SessionId) {

@@ -33,13 +33,51 @@ impl World {
 
     /// Resumes a session on this server, over the connection [`SECOND`].
     pub(super) fn come(&mut self, id: i64, session: SessionId) {
+        self.send_handshake(id, session);
+        let replies: Vec<_> = self.replies_to(id, SECOND).collect();
+        assert!(matches!(replies.as_slice(), [ReplyKind::Opened { .. }]), "{replies:?}");
+    }
+
+    fn send_handshake(&mut self, id: i64, session: SessionId) {
         let connect = Connect { session, password: Some(password(session)), ..Connect::new_session(SECOND, 30_000) };
         self.told.clear();
         let items = vec![ShardItem::Connect(connect)];
         self.events.push_back((id, Event::Shard(ShardBatch { bodies: Vec::new(), items })));
         self.run(200);
-        let replies: Vec<_> = self.replies_to(id, SECOND).collect();
-        assert!(matches!(replies.as_slice(), [ReplyKind::Opened { .. }]), "{replies:?}");
+    }
+
+    /// Sends a create of `/old` on the session's first connection, which gets no response. Its xid is 2.
+    fn send_old_write(&mut self, id: i64, session: SessionId) {
+        let (body, item) = creation(session, 2, "/old", b"");
+        let answers = self.ask(id, item, body);
+        assert!(!answers.iter().any(|(kind, _)| matches!(kind, ReplyKind::Answer(_))), "server {id} answers");
+    }
+
+    /// Resumes a session whose write is not committed, because the learners' logs have no space. Then frees that space,
+    /// and checks that the session sees the write from the start. Like kazoo, the client reuses the write's xid.
+    fn resume_during_commit(&mut self, id: i64, session: SessionId, case: &str) {
+        self.send_handshake(id, session);
+        assert_eq!(self.replies_to(id, SECOND).count(), 0, "{case}: the handshake overtakes the write");
+        (1..=2).for_each(|id| self.room(id, u64::MAX, false));
+        self.run(200);
+        assert!(matches!(self.replies_to(id, SECOND).next(), Some(ReplyKind::Opened { .. })), "{case}");
+        assert!(self.servers[&id].published_version().znode("/old").is_some(), "{case}");
+        let (body, _) = creation(session, 2, "/old", b"");
+        let write = Write::alone(SECOND, session, 2, OpCode::CREATE, &body);
+        let answers = self.ask(id, ShardItem::Write(write), body);
+        let [(ReplyKind::Answer(frame), frames)] = &answers[..] else { panic!("{case}: {answers:?}") };
+        assert_eq!(frames[frame.clone()][16..20], ErrorCode::NODE_EXISTS.0.to_be_bytes(), "{case}");
+    }
+
+    /// Breaks a learner's connection to the leader, and lets it join again.
+    fn rejoin(&mut self, id: i64) {
+        let (dial, leader, link) = self.links.remove(&id).unwrap();
+        self.events.extend([(id, Event::LeaderLost(dial)), (leader, Event::LinkClosed(link))]);
+        self.run(2_000);
+    }
+
+    fn has_old_write(&self) -> bool {
+        self.servers.values().any(|replica| replica.core().pipeline().view().znode("/old").is_some())
     }
 
     /// The replies that a server's shard has received for this connection.
@@ -91,54 +129,71 @@ fn moving_a_session_to_another_member_closes_its_old_connection() {
     }
 }
 
-/// kazoo restarts its xids on each connection. The transaction of an old request then has the xid of a new request.
 #[test]
-fn a_transaction_from_an_earlier_connection_does_not_answer_a_new_request() {
+fn a_resumed_session_sees_the_write_of_its_old_connection() {
     for role in ["participant", "observer"] {
         for (first, second) in PAIRS.into_iter().chain([(1, 1), (2, 2), (3, 3)]) {
             let mut world = World::of_three(role);
             let session = world.open_session(first);
-            world.create(first, session, 1, "/taken");
-            // The learners' logs have no space, so the old request commits only after the client has sent the new one.
             (1..=2).for_each(|id| world.room(id, 0, false));
-            let (body, item) = creation(session, 2, "/old", b"");
-            assert_eq!(world.ask(first, item, body), []);
-            let connect =
-                Connect { session, password: Some(password(session)), ..Connect::new_session(SECOND, 30_000) };
-            world.ask(second, ShardItem::Connect(connect), Vec::new());
-            let (body, _) = creation(session, 2, "/taken", b"");
-            let write = Write::alone(SECOND, session, 2, OpCode::CREATE, &body);
-            assert_eq!(world.ask(second, ShardItem::Write(write), body), []);
-            (1..=2).for_each(|id| world.room(id, u64::MAX, false));
-            world.run(200);
-            let answers = world.answers(second);
-            let Some((ReplyKind::Answer(frame), frames)) = answers.last() else { panic!("{answers:?}") };
-            let err = &frames[frame.clone()][16..20];
-            assert_eq!(err, ErrorCode::NODE_EXISTS.0.to_be_bytes(), "{role}: from {first} to {second}");
+            world.send_old_write(first, session);
+            world.resume_during_commit(second, session, &format!("{role}: from {first} to {second}"));
         }
     }
 }
 
 /// A local session survives when its learner reconnects to the leader, but the learner forgets its forwarded requests.
 #[test]
-fn a_transaction_from_before_a_reconnect_to_the_leader_does_not_answer_a_new_request() {
-    let mut world = World::with_local_sessions("observer");
+fn a_resumed_local_session_sees_the_write_of_its_old_connection() {
+    for (id, rejoins) in [(1, false), (1, true), (2, false), (3, false)] {
+        let mut world = World::with_local_sessions("observer");
+        let session = world.open_session(id);
+        world.room(2, 0, false);
+        world.send_old_write(id, session);
+        if rejoins {
+            world.rejoin(id);
+        }
+        world.resume_during_commit(id, session, &format!("on {id}, rejoins: {rejoins}"));
+    }
+}
+
+/// The old connection may belong to another shard, which passes the write to the replica after the new handshake.
+#[test]
+fn a_write_that_arrives_after_its_session_has_resumed_never_succeeds() {
+    let global = PAIRS.into_iter().chain([(1, 1), (2, 2), (3, 3)]).map(|pair| (pair, false));
+    for ((first, second), is_local) in global.chain((1..=3).map(|id| ((id, id), true))) {
+        let mut world = if is_local { World::with_local_sessions("observer") } else { World::of_three("observer") };
+        let session = world.open_session(first);
+        world.come(second, session);
+        world.send_old_write(first, session);
+        assert!(!world.has_old_write(), "from {first} to {second}, local: {is_local}");
+    }
+}
+
+/// A new leader does not know to which connection a session has moved.
+#[test]
+fn a_write_from_a_connection_of_an_earlier_term_never_succeeds() {
+    for first in [1, 2] {
+        let mut world = World::of_three("participant");
+        let session = world.open_session(first);
+        world.come(3, session);
+        world.leave_behind(Vec::new(), ShardItem::Connect(Connect::new_session(CONNECTION, 30_000)));
+        world.send_old_write(first, session);
+        assert!(!world.has_old_write(), "through {first}");
+    }
+}
+
+/// The others may have elected a new leader, which has accepted writes of the session.
+#[test]
+fn a_leader_resumes_a_session_only_after_a_quorum_has_confirmed_it() {
+    let mut world = World::of_three("participant");
     let session = world.open_session(1);
-    world.create(1, session, 1, "/taken");
-    world.room(2, 0, false);
-    let (body, item) = creation(session, 2, "/old", b"");
-    assert_eq!(world.ask(1, item, body), []);
-    let (dial, _, link) = world.links.remove(&1).unwrap();
-    world.events.extend([(1, Event::LeaderLost(dial)), (3, Event::LinkClosed(link))]);
-    world.run(2_000);
-    world.come(1, session);
-    let (body, _) = creation(session, 2, "/taken", b"");
-    let write = Write::alone(SECOND, session, 2, OpCode::CREATE, &body);
-    assert_eq!(world.ask(1, ShardItem::Write(write), body), []);
-    world.room(2, u64::MAX, false);
+    world.paused = BTreeSet::from([1, 2]);
+    world.send_handshake(3, session);
+    assert_eq!(world.replies_to(3, SECOND).count(), 0);
+    world.paused.clear();
     world.run(200);
-    let [(ReplyKind::Answer(frame), frames)] = &world.answers(1)[..] else { panic!("no single response") };
-    assert_eq!(frames[frame.clone()][16..20], ErrorCode::NODE_EXISTS.0.to_be_bytes());
+    assert!(matches!(world.replies_to(3, SECOND).next(), Some(ReplyKind::Opened { .. })));
 }
 
 #[test]
