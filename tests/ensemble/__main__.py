@@ -421,6 +421,39 @@ def restored_data_dir(ensemble, load):
     client.end()
 
 
+# The leader's patience with a member that cannot join is initLimit, here three seconds.
+@case(config={"initLimit": 6}, load={"leave": 0.0, "session_ms": 60_000})
+def stale_member(ensemble, load):
+    """Two members are restored from copies; the third returns from a later epoch, stays out and says what to do"""
+    if any(member.kind != "zoo" for member in ensemble.members.values()):
+        raise Skip("only our server tells the operator what to do")
+    load.hold()
+    restored, stale = (1, 2), 3
+    ensemble.kill(*ensemble.ids)
+    backups = {each: shutil.copytree(ensemble[each].data_folder, f"{ensemble[each].data_folder}-backup") for each in restored}
+    # The restored members may need more than one election, so leave them some epochs.
+    for _ in range(4):
+        ensemble.start()
+        ensemble.kill(*ensemble.ids)
+    for each, backup in backups.items():
+        ensemble.note(f"restore the data of server {each}")
+        shutil.rmtree(ensemble[each].data_folder)
+        os.rename(backup, ensemble[each].data_folder)
+    ensemble.start(restored)
+    term = ensemble.term()
+    load.go_on()
+    load.run_for(3.0)
+    known = ensemble[stale].log_length()
+    ensemble.spawn([stale])
+    ensemble.wait("the stale member reacts", lambda: "stop this member" in ensemble[stale].log(known) or ensemble[stale].mode())
+    load.progress()
+    if ensemble.term() != term or ensemble[stale].mode():
+        raise Wrong(f"the leader has changed, or the stale member serves: {ensemble.modes()}")
+    ensemble.kill(stale)
+    ensemble.wipe(stale)
+    back(ensemble, load, stale)
+
+
 def log_files(member):
     return list(Path(member.data_folder).glob("*/log.*"))
 

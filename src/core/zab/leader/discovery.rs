@@ -5,13 +5,14 @@
 use std::time::Duration;
 
 use super::link::Handshake;
-use super::{Leader, LeaderAction, LeaderPhase, LinkId, Summary};
+use super::{Leader, LeaderAction, LeaderPhase, LinkId};
 use crate::ids::{Epoch, HistoryId, ServerId, Zxid};
 use crate::quorum::Membership;
 use crate::time::Instant;
 use crate::wire::handover;
 use crate::wire::jute::Reader;
 use crate::wire::quorum::{LeaderInfo, LearnerInfo, PROTOCOL_VERSION, PacketType, QuorumPacket};
+use crate::wire::state_summary::StateSummary;
 use crate::zab::{EPOCH_MAX, History};
 
 impl Leader {
@@ -65,9 +66,8 @@ impl Leader {
         } else if self.phase > LeaderPhase::SavingAccepted
             && accepted > self.epoch
             && self.options.is_member(server)
-            // If the member's data comes from another ensemble, ignore its higher epoch. The `else if` branch below
-            // then sends LEADERINFO to the member, which refuses to join.
-            && !info.history.contradicts(self.options.history)
+            // Any other member gets LEADERINFO in the branch below, and refuses to join.
+            && StateSummary::read(packet).is_some_and(|theirs| theirs <= self.summary_of_quorum())
         {
             Self::check_leap(server, accepted, self.epoch)?;
             self.promised_beyond = self.promised_beyond.max(Some(accepted));
@@ -76,6 +76,11 @@ impl Leader {
             self.say_epoch(now, id);
         }
         Ok(())
+    }
+
+    /// The history that a quorum holds once this leader is established. Every election hears one member of that quorum.
+    const fn summary_of_quorum(&self) -> StateSummary {
+        StateSummary { current: self.epoch, last: self.committed }
     }
 
     /// Returns the id of a learner that may join, or the reason for rejecting it.
@@ -184,7 +189,8 @@ impl Leader {
         }
         // A learner sends -1 as its current epoch if it must not count towards the quorum for the new epoch. For
         // example, it does so if it had already accepted the new epoch before this handshake.
-        let theirs = u32::try_from(current).ok().map(|current| Summary { current: Epoch(current), last: packet.zxid });
+        let theirs =
+            u32::try_from(current).ok().map(|current| StateSummary { current: Epoch(current), last: packet.zxid });
         let ahead = theirs.filter(|theirs| *theirs > self.summary);
         if theirs.is_some() && packet.zxid >= Zxid::ZERO && self.options.decides_term(server, observer) {
             let promised = if ahead.is_some() { &mut self.ahead } else { &mut self.electing };

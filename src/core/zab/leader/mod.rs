@@ -12,8 +12,11 @@
 //!
 //! First, this leader steps down if a member has accepted a later epoch than the leader's. This happens when another
 //! leader proposed that epoch and then failed. The member cannot join this leader, but it can join the next one, which
-//! can choose a high enough epoch ([`Leader::promised_beyond`]). Stepping down and choosing a higher epoch are always
-//! safe.
+//! can choose a high enough epoch ([`Leader::promised_beyond`]).
+//!
+//! The leader steps down only if the member reports a history that cannot win the election. A member from before a
+//! restore, or from another installation, would otherwise become leader and undo acknowledged writes. Such a member
+//! stays out, as it does in Apache. So does an Apache member, which does not report its history.
 //!
 //! Before it steps down for such a member, the leader must have led for initLimit. A member that keeps reporting higher
 //! epochs therefore causes at most one election per initLimit. A non-member cannot cause an election.
@@ -64,6 +67,7 @@ use crate::wire::quorum::{
     ForwardedRequest, PacketType, QuorumPacket, decode_revalidate, decode_touches, revalidated_password,
     revalidated_to_bytes,
 };
+use crate::wire::state_summary::StateSummary;
 
 /// Maximum number of learner connections (links). An ensemble has at most 255 members. Each may have two links, because
 /// it may reconnect before the leader notices that its old link has closed.
@@ -254,13 +258,6 @@ pub struct LearnerStatus {
     pub requests: u64,
 }
 
-/// A server's current epoch and last zxid (`StateSummary`).
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct Summary {
-    current: Epoch,
-    last: Zxid,
-}
-
 /// The leader's state machine. The `zab` module documentation explains how to drive it.
 #[derive(Debug)]
 pub struct Leader {
@@ -273,7 +270,7 @@ pub struct Leader {
     epoch: Epoch,
     /// The epoch that this server chose at the start of the term, before any learner reported its accepted epoch.
     own_epoch: Epoch,
-    summary: Summary,
+    summary: StateSummary,
     links: BTreeMap<LinkId, Link>,
     connecting: BTreeSet<ServerId>,
     /// Servers that reported in this term that they support closing a session in several transactions.
@@ -341,7 +338,7 @@ impl Leader {
             started: now,
             epoch: own_epoch,
             own_epoch,
-            summary: Summary { current, last: last_zxid },
+            summary: StateSummary { current, last: last_zxid },
             links: BTreeMap::new(),
             connecting: BTreeSet::from([options.my_id]),
             ending_in_steps: BTreeSet::new(),

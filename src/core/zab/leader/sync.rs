@@ -101,7 +101,10 @@ impl Leader {
         link.taken = last_processed;
         let peer = link.peer_last;
         let is_too_long = |(_, record): &(Zxid, Bytes)| record.len() > self.options.record_bytes_max;
-        let planned = match plan(history, peer, self.options.settings.force_snapshot_sync) {
+        // Records that this leader has yet to propose come from another history, for example from before a restore.
+        // TRUNC would keep the learner's earlier records of that history.
+        let force_snapshot = self.options.settings.force_snapshot_sync || peer > self.last_proposed;
+        let planned = match plan(history, peer, force_snapshot) {
             SyncPlan::Diff { from, .. } | SyncPlan::Trunc { to: from } if history.after(from).any(is_too_long) => {
                 SyncPlan::Snap
             }

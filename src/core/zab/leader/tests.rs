@@ -50,6 +50,18 @@ fn follower_info(server: i64, accepted: u32) -> QuorumPacket {
     info(PacketType::FOLLOWERINFO, server, accepted)
 }
 
+/// The first packet of one of our members, which also reports its history.
+fn info_with_history(kind: PacketType, server: i64, accepted: u32, current: u32, last: Zxid) -> QuorumPacket {
+    let info = info(kind, server, accepted);
+    let data = StateSummary { current: Epoch(current), last }.add_to(info.body().unwrap());
+    QuorumPacket { data: Some(data), ..info }
+}
+
+/// The first packet of a member that has promised `accepted` to a failed leader, and has no newer history.
+fn promised(kind: PacketType, server: i64, accepted: u32) -> QuorumPacket {
+    info_with_history(kind, server, accepted, 4, zxid(4, 9))
+}
+
 fn ack_epoch(current: i32, last: Zxid) -> QuorumPacket {
     QuorumPacket::with_data(PacketType::ACKEPOCH, last, Bytes::copy_from_slice(&current.to_be_bytes()))
 }
@@ -617,7 +629,7 @@ fn a_leader_steps_down_for_a_member_that_has_promised_a_later_epoch() {
     for (server, kind) in [(3, PacketType::FOLLOWERINFO), (4, PacketType::OBSERVERINFO)] {
         let mut leader = established();
         leader.link_opened(NOW, B);
-        assert_eq!(feed(&mut leader, B, info(kind, server, 7)), [], "a new leader does not step down at once");
+        assert_eq!(feed(&mut leader, B, promised(kind, server, 7)), [], "a new leader does not step down at once");
         assert_eq!(leader.promised_beyond(), Some(Epoch(7)));
         let mut now = NOW;
         while now + Duration::from_secs(5) < NOW + init {
@@ -639,14 +651,33 @@ fn a_leader_steps_down_for_a_member_that_has_promised_a_later_epoch() {
     // but this leader does not step down while server 3 is away. It steps down only when server 3 reconnects.
     let mut leader = established();
     leader.link_opened(NOW, B);
-    feed(&mut leader, B, follower_info(3, 7));
+    feed(&mut leader, B, promised(PacketType::FOLLOWERINFO, 3, 7));
     leader.link_closed(B);
     leader.packet(NOW + init, A, packet(PacketType::PING, Zxid(-1)), &history());
     leader.tick(NOW + init);
     assert!(!steps_down(&actions(&mut leader), ""));
     leader.link_opened(NOW + init, C);
-    leader.packet(NOW + init, C, follower_info(3, 7), &history());
+    leader.packet(NOW + init, C, info_with_history(PacketType::FOLLOWERINFO, 3, 7, EPOCH.0, START), &history());
     assert!(steps_down(&actions(&mut leader), "server 3 has promised epoch 0x7"));
+}
+
+#[test]
+fn a_leader_does_not_step_down_for_a_member_whose_history_may_be_beyond_its_own() {
+    let late = NOW + Duration::from_secs(60);
+    for (server, kind) in [(3, PacketType::FOLLOWERINFO), (4, PacketType::OBSERVERINFO)] {
+        for (greeting, case) in [
+            (info_with_history(kind, server, 7, 7, zxid(7, 1)), "a later epoch"),
+            (info_with_history(kind, server, 7, 6, zxid(4, 1)), "a later epoch without writes"),
+            (info_with_history(kind, server, 7, 5, zxid(5, 1)), "a later zxid"),
+            (info(kind, server, 7), "an Apache server"),
+        ] {
+            let mut leader = established();
+            leader.link_opened(late, B);
+            leader.packet(late, B, greeting, &history());
+            assert_eq!(kinds(&actions(&mut leader), B), [PacketType::LEADERINFO], "server {server}: {case}");
+            assert_eq!((leader.phase(), leader.promised_beyond()), (LeaderPhase::Established, None));
+        }
+    }
 }
 
 #[test]
@@ -654,10 +685,10 @@ fn a_leader_does_not_step_down_for_a_non_member_or_an_implausible_epoch() {
     let late = NOW + Duration::from_secs(60);
     let mut leader = established();
     leader.link_opened(late, B);
-    leader.packet(late, B, follower_info(9, 7), &history());
+    leader.packet(late, B, promised(PacketType::FOLLOWERINFO, 9, 7), &history());
     assert_eq!(kinds(&actions(&mut leader), B), [PacketType::LEADERINFO], "a non-member just gets LEADERINFO");
     leader.link_opened(late, C);
-    leader.packet(late, C, follower_info(3, EPOCH.0 + Epoch::LEAP_MAX + 1), &history());
+    leader.packet(late, C, promised(PacketType::FOLLOWERINFO, 3, EPOCH.0 + Epoch::LEAP_MAX + 1), &history());
     assert!(is_closed(&actions(&mut leader), C, "is its data from another ensemble?"));
     assert_eq!((leader.phase(), leader.promised_beyond()), (LeaderPhase::Established, None));
 }

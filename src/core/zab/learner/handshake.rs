@@ -8,11 +8,18 @@ use crate::time::Instant;
 use crate::wire::handover;
 use crate::wire::quorum::{LeaderInfo, LearnerInfo, PROTOCOL_VERSION, PacketType, QuorumPacket};
 use crate::wire::session_key::KeyUse;
+use crate::wire::state_summary::StateSummary;
 use crate::zab::EPOCH_MAX;
 
 /// An impossible zxid. A learner reports it as its last zxid to make any leader send a snapshot. Zero would not work: a
 /// leader without any transactions is at zero itself, and would send a DIFF.
 const HIDDEN: Zxid = Zxid(-1);
+
+/// What the operator must do about a member whose history is beyond the leader's. A single occurrence is harmless: the
+/// member may have reached a leader that is about to step down.
+const IF_AHEAD: &str = ", and this member may have data that the leader lacks. If this repeats, stop this member now, \
+    because it could win the next election and undo the leader's writes. If the ensemble was restored or reinstalled, \
+    move the folder `zoo-1` out of this member's dataDir and dataLogDir, then start it again";
 
 impl Learner {
     /// Call this when the connection to the leader is established (and authenticated).
@@ -23,9 +30,9 @@ impl Learner {
         self.heard = now;
         self.phase = LearnerPhase::AwaitLeaderInfo;
         let kind = if self.observer { PacketType::OBSERVERINFO } else { PacketType::FOLLOWERINFO };
-        let history = if self.needs_new_term() { HistoryId::UNKNOWN } else { self.told_history() };
-        let info = LearnerInfo::to_bytes(self.options.my_id, self.options.membership.version, history);
+        let info = LearnerInfo::to_bytes(self.options.my_id, self.options.membership.version, self.told_history());
         let info = handover::add_marker(kind, &self.options.key.add_to(kind, info));
+        let info = StateSummary { current: self.current, last: self.last_logged }.add_to(&info);
         self.send(QuorumPacket::with_data(kind, Zxid::new(self.accepted, 0), info));
     }
 
@@ -59,7 +66,8 @@ impl Learner {
         self.leader_confirms_handover = handover::has_marker(packet);
         let epoch = packet.zxid.epoch();
         if packet.zxid < Zxid::ZERO || epoch < self.accepted {
-            let why = format!("the leader's epoch {:#x} is below the accepted {:#x}", epoch.0, self.accepted.0);
+            let advice = if self.current >= epoch { IF_AHEAD } else { "" };
+            let why = format!("the leader's epoch {:#x} is below the accepted {:#x}{advice}", epoch.0, self.accepted.0);
             return Err(Refusal::protocol(why));
         }
         if epoch > EPOCH_MAX {
@@ -102,16 +110,6 @@ impl Learner {
     pub fn awaits_restore(&self) -> bool {
         let (own, leaders) = (self.options.history, self.leaders_history);
         own != leaders && self.options.is_newly_restored || leaders.is_restored() && own.contradicts(leaders)
-    }
-
-    /// Whether this server can join only after a new election, and cannot win that election. It has promised a higher
-    /// epoch than the leader's, but its data is from a lower one.
-    ///
-    /// Such a server hides its history id, because a leader does not step down for a member with another id. The ids
-    /// may differ merely because two leaders each gave the same imported data an id (seed 799354 of the simulator).
-    fn needs_new_term(&self) -> bool {
-        let leaders = self.options.reported_epoch;
-        self.current.max(self.last_logged.epoch()) < leaders && leaders < self.accepted
     }
 
     /// The history id to report to the leader. A server without data reports none.

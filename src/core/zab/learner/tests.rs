@@ -117,26 +117,28 @@ fn following(observer: bool) -> Learner {
 }
 
 #[test]
-fn a_member_hides_its_history_id_only_if_it_needs_an_election_that_it_cannot_win() {
-    use crate::ids::HistoryId;
-    for (accepted, current, told) in [(9, 3, 0), (9, 5, 7), (5, 3, 7)] {
-        let options = Options { history: HistoryId(7), reported_epoch: Epoch(5), ..options() };
-        let mut learner = Learner::new(options, NOW, false, ServerId(1), Epoch(accepted), Epoch(current), zxid(3, 9));
+fn a_member_with_history_beyond_the_leaders_tells_the_operator_what_to_do() {
+    for (current, is_ahead) in [(3, false), (5, true), (7, true)] {
+        let mut learner = Learner::new(options(), NOW, false, ServerId(1), Epoch(9), Epoch(current), zxid(3, 9));
         learner.connected(NOW);
-        let [LearnerAction::Send(info)] = &actions(&mut learner)[..] else { panic!("no FOLLOWERINFO") };
-        assert_eq!(crate::wire::quorum::LearnerInfo::decode(info.data.as_deref()).history, HistoryId(told));
+        let caused = feed(&mut learner, [leader_info(START)]);
+        assert!(is_abandoned(&caused, "is below the accepted 0x9"));
+        assert_eq!(is_abandoned(&caused, "stop this member"), is_ahead, "epoch {current}");
     }
 }
 
 #[test]
-fn registration_carries_the_server_id_and_accepted_epoch() {
+fn registration_carries_the_server_id_the_epochs_and_the_last_zxid() {
     for (observer, kind) in [(false, PacketType::FOLLOWERINFO), (true, PacketType::OBSERVERINFO)] {
         let mut learner = Learner::new(options(), NOW, observer, ServerId(1), Epoch(4), Epoch(3), zxid(3, 9));
         learner.connected(NOW);
         let info = QuorumPacket::with_data(
             kind,
             zxid(4, 0),
-            Bytes::from_static(b"\0\0\0\0\0\0\0\x02\0\x01\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0zoo2zoo3"),
+            Bytes::from_static(
+                b"\0\0\0\0\0\0\0\x02\0\x01\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0zoo2zoo3\
+                  zoo4\0\0\0\x03\0\0\0\x03\0\0\0\x09",
+            ),
         );
         assert_eq!(actions(&mut learner), [LearnerAction::Send(info)]);
     }

@@ -79,12 +79,14 @@ pub(super) fn loss_to_younger(zab: &Learner, cx: &Context<'_>) -> Option<Loss> {
     // Return `None` while the operator is still restoring the ensemble from a snapshot file. Returning `Some` would
     // make this member refuse the leader and leave the ensemble. During a restore, the member must keep voting and soon
     // try to join again.
+    let has_other_id = zab.leaders_history().contradicts(cx.disk.epochs().history);
     let is_younger = zab.epoch() == Epoch(0)
         && !zab.awaits_restore()
-        && zab.leaders_history().contradicts(cx.disk.epochs().history)
+        && (has_other_id || zab.has_younger_leader())
         && cx.core.log_end() > Zxid::ZERO;
     let empty = is_younger.then(|| Tree::new(*cx.core.pipeline().tree().options()))?;
-    cx.core.pipeline().view().loss_by(empty.view())
+    // Data from Apache has no history id, so the creation times of its znodes must show that it is foreign.
+    cx.core.pipeline().view().loss_by(empty.view()).filter(|loss| has_other_id || must_not_lose(zab, cx, loss))
 }
 
 /// Refuses to follow the leader, so that the local data stays intact. Logs instructions for the operator, and leaves

@@ -185,3 +185,77 @@ fn a_leader_without_a_history_id_does_not_adopt_the_id_of_a_younger_history() {
     assert_eq!(world.standings(), [Standing::Leading, Standing::Following, Standing::Following]);
     assert!(world.servers.values().all(|replica| member(replica).disk().epochs().history != younger));
 }
+
+/// Servers 2 and 3 serve the history `HISTORY` in epoch 2. Then server 1 starts with three znodes that it wrote in
+/// `epoch`, and the ensemble runs for several times `initLimit`.
+fn returning(role: &str, epoch: u32, accepted: u32, history: HistoryId) -> World {
+    let options = pipeline::Options::default();
+    let mut world = World::with(role, options.clone());
+    let membership = member(&world.servers[&1]).configurations().active().clone();
+    let start = |world: &mut World, id, tree, epochs| {
+        let mut replica = replica_from(id, &membership, options.clone(), world.now(), (tree, epochs));
+        replica.handle(world.now(), Event::room(u64::MAX / 2, false));
+        world.servers.insert(id, replica);
+        world.up.insert(id);
+    };
+    world.up.clear();
+    for id in [2, 3] {
+        let empty = Tree::new(tree::Options { hash_seed: 1, digest_enabled: true, owners: options.owners() });
+        start(
+            &mut world,
+            id,
+            empty,
+            Epochs { accepted: Epoch(1), current: Epoch(1), in_doubt: false, history: HISTORY },
+        );
+    }
+    world.run(5_000);
+    let session = world.open_session_for(3, 4_000);
+    world.create(3, session, 1, "/acknowledged");
+    let epochs = Epochs { accepted: Epoch(accepted), current: Epoch(epoch), in_doubt: false, history };
+    start(&mut world, 1, tree_of_epoch(&options, epoch), epochs);
+    world.run(70_000);
+    assert_eq!(world.standings()[1..], [Standing::Following, Standing::Leading]);
+    assert!(world.servers[&3].published_version().znode("/acknowledged").is_some());
+    world
+}
+
+const HISTORY: HistoryId = HistoryId::beginning_at(1 << 41, 1);
+
+fn leaders_epoch(world: &World) -> Epoch {
+    member(&world.servers[&3]).disk().epochs().current
+}
+
+#[test]
+fn a_member_from_a_later_epoch_stays_out_and_does_not_disturb_the_leader() {
+    for role in ["participant", "observer"] {
+        for (history, is_foreign, case) in [
+            (HISTORY, false, "from before a restore"),
+            (HistoryId::beginning_at(1 << 40, 1), true, "from an earlier installation"),
+            (HistoryId::UNKNOWN, true, "from an earlier installation of Apache"),
+        ] {
+            let world = returning(role, 4, 4, history);
+            assert_eq!(leaders_epoch(&world), Epoch(2), "{role} {case}");
+            assert!(has_old_data(&world, 1), "{role} {case}");
+            assert_eq!(world.servers[&1].has_refused(), is_foreign, "{role} {case}");
+        }
+    }
+}
+
+/// The ensemble has reached the same epoch again after a restore, so its zxids name other transactions.
+#[test]
+fn a_member_with_later_zxids_of_the_leaders_epoch_takes_the_leaders_tree() {
+    for role in ["participant", "observer"] {
+        let world = returning(role, 2, 2, HISTORY);
+        assert_eq!(leaders_epoch(&world), Epoch(2), "{role}");
+        assert_eq!(world.servers[&1].published_version().digest(), world.servers[&3].published_version().digest());
+    }
+}
+
+#[test]
+fn a_member_that_has_only_promised_a_later_epoch_joins_after_an_election() {
+    for role in ["participant", "observer"] {
+        let world = returning(role, 1, 7, HISTORY);
+        assert_eq!(leaders_epoch(&world), Epoch(8), "{role}");
+        assert!(world.servers[&1].published_version().znode("/acknowledged").is_some(), "{role}");
+    }
+}
