@@ -138,30 +138,33 @@ def check(first, second, watcher, ours):
 
 def create_after_reconnect(first, second):
     """Leaves writes in flight on `first`, and creates an existing znode on `second`. Like kazoo, the client starts the
-    new connection with xid 1. Returns the error code, or None if the server closes the connection."""
+    new connection with xid 1. Returns the error code, or None if the server keeps closing the connection."""
     older = Client(first.host, first.port, timeout_ms=LIVES_MS, answer_seconds=PATIENCE_SECONDS)
     _, path = older.create(f"/taken-{next(Pair.numbers)}", flags=1)
     # With zxid 0, a server that lags accepts the session at once.
     ticket = older.ticket() | {"next_xid": 1, "last_zxid": 0}
     # All writes have xid 1, so the server could mistake any of their transactions for the new request's.
     older.socket.send(frame(request(1, Op.SET_DATA, set_data_body(path, b"", -1))) * WRITES_IN_FLIGHT)
-    newer = Client(second.host, second.port, answer_seconds=PATIENCE_SECONDS, **ticket)
+    # The leader may reject an old write with "session moved" after the learner's `sync`. The learner then closes the
+    # new connection. That is safe, because the client treats the outcome as unknown and reconnects.
     try:
-        return newer.ask(Op.CREATE, create_body(path, b"", OPEN, 1))[1]
-    except Gone as reason:
-        assert str(reason) == CLOSED, f"{second.name} does not answer the first write of a resumed session"
+        for _ in range(WRITES_IN_FLIGHT + 1):
+            newer = Client(second.host, second.port, answer_seconds=PATIENCE_SECONDS, **ticket)
+            try:
+                error = newer.ask(Op.CREATE, create_body(path, b"", OPEN, 1))[1]
+                newer.end()
+                return error
+            except Gone as reason:
+                assert str(reason) == CLOSED, f"{second.name} does not answer the first write of a resumed session"
+                newer.drop()
         return None
     finally:
-        newer.end()
         older.drop()
 
 
 def check_restarted_xids(first, second):
     """Describes what is wrong."""
-    # The leader may reject an old write with "session moved" after the learner's `sync`. The learner then closes the
-    # new connection. That is safe, because the client treats the outcome as unknown.
-    attempts = (create_after_reconnect(first, second) for _ in range(10 * RECONNECTS))
-    errors = list(itertools.islice((error for error in attempts if error is not None), RECONNECTS))
+    errors = [create_after_reconnect(first, second) for _ in range(RECONNECTS)]
     if errors != [NODE_EXISTS] * RECONNECTS:
         return [f"after the xids restart, {RECONNECTS} creates of an existing znode return {errors}"]
     return []
