@@ -26,6 +26,7 @@ import unittest
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+from tests.ensemble import names
 from tests.faults import common
 from tests.faults.disk_full import fill, give_room
 from tests.lib import compare, history_test, reconfig
@@ -816,7 +817,7 @@ def main():
     if not options.list and not options.one and not self_test():
         print("WRONG the checkers miss an injected violation, so their results are unreliable")
         return 1
-    return run("ensemble", SCENARIOS, __doc__, options)
+    return run("ensemble", SCENARIOS + names.SCENARIOS, __doc__, options)
 
 
 if __name__ == "__main__":

@@ -145,11 +145,22 @@ def _newest(clients):
     return zxids.pop()
 
 
+def _with_own_host(member, tree):
+    """A member may show a wildcard as its own host in /zookeeper/config. Replaces it with the host that the others use."""
+    value, stat = tree["/zookeeper/config"]
+    own = f"server.{member.identity}="
+    host = member.ensemble.network.peer_host(member.identity, None)
+    named = value
+    for wildcard in ("0.0.0.0", "[0:0:0:0:0:0:0:0]"):
+        named = named and named.replace(f"{own}{wildcard}:".encode(), f"{own}{host}:".encode())
+    return tree if named == value else tree | {"/zookeeper/config": (named, stat | {"dataLength": len(named)})}
+
+
 def _compare(members, clients):
     zxid = _newest(clients)
     states = []
-    for client in clients:
-        tree = read_tree(client)
+    for member, client in zip(members, clients):
+        tree = _with_own_host(member, read_tree(client))
         states.append((tree, read_acls(client, list(tree))))
     if _newest(clients) != zxid:
         raise Moving("something was written meanwhile")

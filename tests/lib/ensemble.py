@@ -26,11 +26,13 @@ import os
 import re
 import shutil
 import signal
+import socket
 import subprocess
 import tempfile
 import time
 
 from tests.lib import servers
+from tests.lib.dns import NameServer
 from tests.lib.servers import Server, four_letters, free_port, zoo_binary
 
 SERVE_SECONDS_MAX = 60.0
@@ -94,6 +96,10 @@ class Loopback:
     def host(self, _):
         return "127.0.0.1"
 
+    def peer_host(self, identity, reader):
+        """The host in the server.N line of `identity`, in the configuration of server `reader`."""
+        return self.host(identity)
+
     def wrap(self, _, command):
         return command
 
@@ -153,6 +159,9 @@ class Namespaces:
     def host(self, identity):
         return f"{self.subnet}.{identity}"
 
+    def peer_host(self, identity, reader):
+        return self.host(identity)
+
     def join(self, identity):
         """Creates the namespace `identity`. Tests add namespaces for clients that they want to cut off."""
         self.rules.setdefault(identity, set())
@@ -194,7 +203,64 @@ class Namespaces:
         self.made.clear()
 
 
-NETWORKS = {"loopback": Loopback, "namespaces": Namespaces}
+class Pods(Namespaces):
+    """Like Kubernetes: the servers know each other by name. A server's own name is in its /etc/hosts, and the others
+    come from `dns`. A server's address can change."""
+
+    def __init__(self, ids):
+        self.moved = set()
+        self.nameless = set()       # servers whose own name is not in their /etc/hosts
+        self.dns = None
+        self.files = tempfile.TemporaryDirectory(prefix="zoo-test-pods-")
+        super().__init__(ids)
+        self.dns = NameServer(f"{self.subnet}.254")
+        for identity in ids:
+            self.publish(identity)
+
+    def host(self, identity):
+        return f"{self.subnet}.{identity + 100 * (identity in self.moved)}"
+
+    def host_name(self, identity):
+        return f"zk{identity}.test"
+
+    def peer_host(self, identity, reader):
+        return self.host_name(identity)
+
+    def publish(self, identity):
+        self.dns.records[self.host_name(identity)] = self.host(identity)
+
+    def move(self, identity):
+        """Gives a server another address. DNS has the old one until `publish`."""
+        self._ip("-n", self.name(identity), "-4", "addr", "flush", "dev", "eth0")
+        self.moved ^= {identity}
+        self._ip("-n", self.name(identity), "addr", "add", f"{self.host(identity)}/24", "dev", "eth0")
+
+    def wrap(self, identity, command):
+        hosts, resolver = (os.path.join(self.files.name, f"{name}-{identity}") for name in ("hosts", "resolv.conf"))
+        with open(hosts, "w") as file:
+            file.write(f"127.0.0.1 localhost {socket.gethostname()}\n")
+            if identity not in self.nameless:
+                file.write(f"{self.host(identity)} {self.host_name(identity)}\n")
+        with open(resolver, "w") as file:
+            file.write(f"nameserver {self.subnet}.254\n")
+        script = f'mount --bind {hosts} /etc/hosts; mount --bind {resolver} /etc/resolv.conf; exec "$@"'
+        return super().wrap(identity, ["unshare", "--mount", "sh", "-ec", script, "-", *command])
+
+    def close(self):
+        if self.dns:
+            self.dns.close()
+        self.files.cleanup()
+        super().close()
+
+
+class WildcardPods(Pods):
+    """As in many Compose files, each server has a wildcard as the host in its own server.N line."""
+
+    def peer_host(self, identity, reader):
+        return ("[::]", "0.0.0.0")[identity % 2] if identity == reader else self.host_name(identity)
+
+
+NETWORKS = {"loopback": Loopback, "namespaces": Namespaces, "pods": Pods, "wildcards": WildcardPods}
 
 
 def namespaces_permitted():
@@ -321,14 +387,14 @@ class Ensemble:
         lines = []
         for identity in self.initial or self.ids:
             role = "observer" if identity in self.observers else "participant"
-            lines.append(f"server.{identity}={self.peer_address(identity)}:{role}")
+            lines.append(f"server.{identity}={self.peer_address(identity, own)}:{role}")
         if self.initial and own not in self.initial:
-            lines.append(f"server.{own}={self.peer_address(own)}:observer")
+            lines.append(f"server.{own}={self.peer_address(own, own)}:observer")
         return lines
 
-    def peer_address(self, identity):
+    def peer_address(self, identity, reader=None):
         _, quorum, election = self.network.ports[identity]
-        return f"{self.network.host(identity)}:{quorum}:{election}"
+        return f"{self.network.peer_host(identity, reader)}:{quorum}:{election}"
 
     def __enter__(self):
         return self
@@ -518,6 +584,13 @@ class Ensemble:
         for name in os.listdir(member.data_folder):
             path = os.path.join(member.data_folder, name)
             shutil.rmtree(path) if os.path.isdir(path) else os.remove(path)
+
+    def move(self, identity):
+        """Gives a stopped member a new address, on the network "pods"."""
+        member = self.members[identity]
+        self.network.move(identity)
+        member.host = member.keys["clientPortAddress"] = self.network.host(identity)
+        self.note(f"{member.name} moves to {member.host}")
 
     def cut(self, some, others, one_way=False):
         """Drops all packets from `some` to `others`, and in the opposite direction unless `one_way` is set."""

@@ -107,13 +107,13 @@ def run(title, scenarios, about, options=None):
     if not chosen:
         print("no scenario matches; see --list", file=sys.stderr)
         return 2
-    refusal = namespaces_permitted() if any(each.network == "namespaces" for each in chosen) else None
+    refusal = namespaces_permitted() if any(each.network != "loopback" for each in chosen) else None
     if refusal:
         print(f"{'!' * 100}\nFIGURE {title}: NETWORK NAMESPACES ARE NOT PERMITTED HERE: PARTITIONS ARE NOT TESTED ({refusal})\n"
               f"{'!' * 100}", flush=True)
         if os.environ.get("ZOO_NAMESPACES") == "required":
             return 1
-        chosen = [each for each in chosen if each.network != "namespaces"]
+        chosen = [each for each in chosen if each.network == "loopback"]
     print(f"seed {options.seed}", flush=True)
     failed, passed = [], 0
     begin = time.monotonic()

@@ -451,11 +451,12 @@ impl Election {
         let Some(text) = notification.config.as_ref().filter(|text| **text != self.text) else { return false };
         // If the notification's configuration is invalid, ignore that configuration. The caller still processes the
         // vote.
-        let Ok(membership) = Membership::parse_text(text) else { return false };
+        let Ok(mut membership) = Membership::parse_text(text) else { return false };
         let is_newer = membership.version > self.membership.version;
         if !self.options.reconfig_enabled || !is_newer || !self.is_version_in_reach(&membership) {
             return false;
         }
+        membership.fill_wildcards(&self.membership);
         let same = self.membership.same_members(&membership);
         let membership = Arc::new(membership);
         let last_seen = self.last_seen.take();

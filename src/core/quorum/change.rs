@@ -52,10 +52,19 @@ impl Membership {
     /// # Errors
     /// If the change or the resulting configuration is invalid.
     pub fn changed(&self, change: &Change<'_>, version: i64, rules: ChangeRules) -> Result<Self, ChangeRefused> {
-        let changed = match *change {
+        let mut changed = match *change {
             Change::All(text) => Self::all_anew(text)?,
             Change::Some { joining, leaving } => self.with_some_changed(joining, leaving, rules)?,
         };
+        changed.fill_wildcards(self);
+        if let Some(new) =
+            changed.members.values().find(|new| new.has_wildcard() && !self.members.contains_key(&new.id))
+        {
+            let id = new.id.0;
+            return Err(arguments(format!(
+                "server.{id} has a wildcard address; give one that the others can connect to"
+            )));
+        }
         if !rules.multi_address && changed.members.values().any(|member| member.addresses.len() > 1) {
             return Err(arguments("more than one address for a server, while multiAddress.enabled is false"));
         }
@@ -226,5 +235,14 @@ mod tests {
         let local = Membership::parse_text("server.1=localhost:1:2;127.0.0.1:3\nserver.2=127.0.0.1:1:2").unwrap();
         let change = Change::Some { joining: Some("server.3=localhost:1:2;127.0.0.1:3"), leaving: None };
         assert!(local.changed(&change, 1, RULES).is_ok());
+    }
+
+    #[test]
+    fn a_wildcard_address_does_not_enter_the_configuration() {
+        let changed = some("server.2=0.0.0.0:5:6;3", "").unwrap();
+        assert!(changed.contains("server.2=b:5:6:participant"), "{changed}");
+        for refused in [some("server.4=0.0.0.0:1:2;3", ""), all("server.1=a:1:2,server.4=[::]:1:2")] {
+            assert!(matches!(&refused, Err(ChangeRefused::Arguments(why)) if why.contains("wildcard")), "{refused:?}");
+        }
     }
 }

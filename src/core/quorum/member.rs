@@ -103,11 +103,16 @@ impl HostPort {
         Self { host: self.java_host(), port: self.port }.to_string()
     }
 
+    /// The host without its zone, if it is an IP address and not a name.
+    pub fn ip(&self) -> Option<IpAddr> {
+        self.host.split('%').next()?.parse().ok()
+    }
+
     /// Whether the host is a loopback address or `localhost`. Other names are not resolved.
     pub fn is_loopback(&self) -> bool {
-        match self.host.parse::<IpAddr>() {
-            Ok(address) => address.to_canonical().is_loopback(),
-            Err(_) => self.host.eq_ignore_ascii_case("localhost"),
+        match self.ip() {
+            Some(address) => address.to_canonical().is_loopback(),
+            None => self.host.eq_ignore_ascii_case("localhost"),
         }
     }
 
@@ -246,9 +251,14 @@ impl Member {
             let quorum = member.addresses.iter().map(|address| &address.quorum);
             quorum.map(|quorum| (quorum.java_host().to_ascii_lowercase(), quorum.port)).collect()
         };
-        let is_anywhere = |member: &Self| member.addresses.iter().any(|address| address.quorum.is_wildcard());
         let (here, there) = (places(self), places(other));
-        (!is_anywhere(self) && !is_anywhere(other)).then(|| !here.iter().any(|place| there.contains(place)))
+        (!self.has_wildcard() && !other.has_wildcard()).then(|| !here.iter().any(|place| there.contains(place)))
+    }
+
+    /// Whether a host for the quorum and election ports is a wildcard such as `0.0.0.0`. Such a host tells a server
+    /// where to listen, but does not tell the others where to connect.
+    pub fn has_wildcard(&self) -> bool {
+        self.addresses.iter().any(|address| address.quorum.is_wildcard())
     }
 
     /// Whether it votes.

@@ -90,6 +90,30 @@ impl Membership {
         self.members == other.members && self.quorums == other.quorums
     }
 
+    /// Like [`Self::same_members`], but a wildcard host matches any host.
+    pub fn agrees_with(&self, other: &Self) -> bool {
+        let (mut one, mut two) = (self.clone(), other.clone());
+        one.fill_wildcards(other);
+        two.fill_wildcards(self);
+        one.same_members(&two)
+    }
+
+    /// Replaces each wildcard host, such as `0.0.0.0`, with the host that `known` lists for the same server, if any.
+    /// Returns whether that changed anything.
+    pub fn fill_wildcards(&mut self, known: &Self) -> bool {
+        let mut has_changed = false;
+        for (id, member) in &mut self.members {
+            let mut hosts = known.members.get(id).into_iter().flat_map(|known| &known.addresses);
+            let Some(known) = hosts.find(|address| !address.quorum.is_wildcard()) else { continue };
+            for address in member.addresses.iter_mut().filter(|address| address.quorum.is_wildcard()) {
+                address.quorum.host.clone_from(&known.quorum.host);
+                address.election.host.clone_from(&known.election.host);
+                has_changed = true;
+            }
+        }
+        has_changed
+    }
+
     /// Whether a `reconfig` created this configuration version. A version that a `reconfig` created is a zxid with a
     /// nonzero counter.
     ///

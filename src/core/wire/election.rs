@@ -72,7 +72,7 @@ pub fn is_wildcard(host: &str) -> bool {
 /// The wire format of a handshake.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HelloForm {
-    /// Only the server id, as ZooKeeper 3.4 sends it. This server accepts this form but does not send it.
+    /// Only the server id, as ZooKeeper 3.4 sends it. This server sends it if it has no address to announce.
     BareId,
     /// The handshake carries one address.
     V1,

@@ -1,12 +1,13 @@
 //! A blocking byte stream, plain or with TLS.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::TcpStream;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use zoo_core::quorum::HostPort;
 
+use crate::rt::resolver;
 use crate::tls::session::Taken;
 use crate::tls::{Connector, Session};
 
@@ -143,7 +144,7 @@ pub(super) fn invalid_data(problem: impl Into<Box<dyn std::error::Error + Send +
 /// Connects to the first address of `host` that accepts. Each attempt may take up to `wait`.
 fn connect(host: &HostPort, wait: Duration) -> io::Result<TcpStream> {
     let mut last = None;
-    for address in (host.host.as_str(), host.port).to_socket_addrs()? {
+    for address in resolver::lookup_blocking(&host.host, host.port)? {
         match TcpStream::connect_timeout(&address, wait) {
             Ok(stream) => return Ok(stream),
             Err(error) => last = Some(error),

@@ -3,21 +3,47 @@
 //!
 //! Concurrent requests for the same name share one lookup. So there is at most one thread per name, and [`LOOKUPS_MAX`]
 //! in total.
+//!
+//! Every use of a name asks the name service again, because a restarted container may have a new address. If the
+//! service fails or hangs, the last good answer takes its place: an outage of DNS must not prevent an election.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ffi::CString;
 use std::future::poll_fn;
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV6, ToSocketAddrs};
 use std::rc::Rc;
+use std::sync::{Mutex, PoisonError};
 use std::task::{Poll, Waker};
+use std::time::Duration;
 
-use crate::rt::executor::spawn_local;
+use zoo_core::time::Instant;
+
+use crate::rt::executor::{spawn_local, timeout};
 use crate::rt::inbox::{self, Receiver, Sender};
-use crate::rt::limits;
+use crate::rt::{clock, limits};
 
 /// Maximum number of concurrent lookups. A lookup beyond this limit fails.
 pub const LOOKUPS_MAX: usize = 64;
+
+/// How long a caller waits for a lookup before it takes the last good answer. A slower lookup still ends, and its
+/// answer serves the next caller.
+const PATIENCE: Duration = Duration::from_millis(200);
+
+/// Maximum number of names whose last good answer is kept. Peers can make this server look up any name, so the oldest
+/// answer is dropped at this limit. It is well above the number of names in two configurations.
+const NAMES_MAX: usize = 1024;
+
+/// The last good answer for each name. All threads share it, so that the console reaches the same members.
+static LAST_GOOD: Mutex<BTreeMap<String, LastGood>> = Mutex::new(BTreeMap::new());
+
+struct LastGood {
+    addresses: Vec<SocketAddr>,
+    at: Instant,
+    /// Whether a lookup has failed since.
+    is_stale: bool,
+}
 
 /// The result of a lookup. All addresses have port 0. The error is a kind and a message, because `io::Error` cannot be
 /// cloned.
@@ -52,11 +78,17 @@ impl Resolver {
     /// zone of a link-local address (`fe80::1%eth0`) is kept, because connecting needs it.
     ///
     /// # Errors
-    /// If getaddrinfo fails or too many lookups are running.
+    /// If getaddrinfo fails or too many lookups are running, and `host` has never resolved.
     pub async fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         if let Ok(address) = host.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(address, port)]);
         }
+        let Some(known) = last_good(host, port) else { return self.ask(host, port).await };
+        Ok(timeout(PATIENCE, self.ask(host, port)).await.and_then(Result::ok).unwrap_or(known))
+    }
+
+    /// Waits for the answer of the name service.
+    async fn ask(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         let lookup = self.lookup(host)?;
         poll_fn(|cx| match &*lookup.answer.borrow() {
             Some(Ok(addresses)) => Poll::Ready(Ok(with_port(addresses.clone(), port))),
@@ -83,7 +115,7 @@ impl Resolver {
         }
         let (name, answers) = (host.to_owned(), self.answers.clone());
         limits::spawn_thread("zoo-resolver", None, move || {
-            let answer = lookup_blocking(&name, 0).map_err(|error| (error.kind(), error.to_string()));
+            let answer = lookup_and_remember(&name, 0).map_err(|error| (error.kind(), error.to_string()));
             // The send fails only if the executor has stopped.
             let _ = answers.send_blocking((name, answer));
         })?;
@@ -107,11 +139,53 @@ async fn hear(resolver: std::rc::Weak<Resolver>, mut inbox: Receiver<(String, An
     }
 }
 
+/// The addresses that `host` had when [`lookup_and_remember`] last resolved it.
+pub fn last_good(host: &str, port: u16) -> Option<Vec<SocketAddr>> {
+    let names = LAST_GOOD.lock().unwrap_or_else(PoisonError::into_inner);
+    Some(with_port(names.get(host)?.addresses.clone(), port))
+}
+
+/// Like [`lookup_blocking`], and keeps a good answer for [`last_good`].
+///
+/// # Errors
+/// If getaddrinfo fails.
+pub fn lookup_and_remember(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    let answer = lookup_blocking(host, port);
+    let mut names = LAST_GOOD.lock().unwrap_or_else(PoisonError::into_inner);
+    match &answer {
+        Ok(addresses) => {
+            names.insert(host.to_owned(), LastGood { addresses: addresses.clone(), at: clock::now(), is_stale: false });
+            if names.len() > NAMES_MAX {
+                let oldest = names.values().map(|known| known.at).min();
+                names.retain(|_, known| Some(known.at) != oldest);
+            }
+        }
+        Err(error) => {
+            if let Some(known) = names.get_mut(host).filter(|known| !known.is_stale) {
+                known.is_stale = true;
+                let address = known.addresses[0].ip();
+                // Logging may block, and executors take this lock.
+                drop(names);
+                tracing::warn!(
+                    target: "ensemble",
+                    host, %address, %error, "host name no longer resolves, using its last address"
+                );
+            }
+        }
+    }
+    answer
+}
+
 /// Resolves `host` on the calling thread, which blocks.
 ///
 /// # Errors
 /// If getaddrinfo fails.
 pub fn lookup_blocking(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    if let Some((ip, zone)) = host.split_once('%')
+        && let Ok(ip) = ip.parse()
+    {
+        return Ok(vec![with_zone(ip, zone, port)?]);
+    }
     let mut addresses: Vec<_> = (host, port).to_socket_addrs()?.collect();
     addresses.sort_by_key(SocketAddr::is_ipv6);
     addresses.dedup();
@@ -121,6 +195,20 @@ pub fn lookup_blocking(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     Ok(addresses)
 }
 
+/// Builds an IPv6 address from its zone, which is the name or number of an interface. Java accepts a name with any
+/// address, as in `::1%lo`, but getaddrinfo accepts it only with a link-local one. Linux ignores the zone of the others.
+fn with_zone(ip: Ipv6Addr, zone: &str, port: u16) -> io::Result<SocketAddr> {
+    let by_name = || {
+        let name = CString::new(zone).ok()?;
+        // SAFETY: `name` ends with a zero byte and lives until the call returns.
+        Some(unsafe { libc::if_nametoindex(name.as_ptr()) }).filter(|index| *index != 0)
+    };
+    let Some(index) = zone.parse().ok().or_else(by_name) else {
+        return Err(io::Error::new(io::ErrorKind::NotFound, format!("this machine has no interface \"{zone}\"")));
+    };
+    Ok(SocketAddrV6::new(ip, port, 0, if ip.is_unicast_link_local() { index } else { 0 }).into())
+}
+
 fn with_port(mut addresses: Vec<SocketAddr>, port: u16) -> Vec<SocketAddr> {
     addresses.iter_mut().for_each(|address| address.set_port(port));
     addresses
@@ -128,8 +216,6 @@ fn with_port(mut addresses: Vec<SocketAddr>, port: u16) -> Vec<SocketAddr> {
 
 #[cfg(test)]
 mod tests {
-    use std::net::SocketAddrV6;
-
     use super::*;
     use crate::rt::executor::{Options, spawn};
 
@@ -147,10 +233,38 @@ mod tests {
                 futures_lite::future::zip(resolver.resolve("localhost", 7), resolver.resolve("localhost", 8)).await;
             assert!(one.expect("localhost resolves").iter().all(|one| one.ip().is_loopback() && one.port() == 7));
             assert!(other.expect("the same answer").iter().all(|other| other.port() == 8));
-            assert!(resolver.lookups.borrow().is_empty(), "results are not cached: addresses can change");
+            assert!(resolver.lookups.borrow().is_empty(), "the next use asks again: addresses can change");
             resolver.resolve("no such host.invalid", 7).await.expect_err("no such name");
         })
         .expect("starts");
         executor.join().expect("no panic");
+    }
+
+    #[test]
+    fn a_zone_is_valid_with_any_ipv6_address() {
+        for host in ["::1%lo", "::1%1", "0:0:0:0:0:0:0:1%lo"] {
+            assert_eq!(lookup_blocking(host, 7).expect(host), [SocketAddr::from((Ipv6Addr::LOCALHOST, 7))]);
+        }
+        lookup_blocking("::1%nosuch", 7).expect_err("no such interface");
+    }
+
+    #[test]
+    fn the_last_good_address_replaces_only_a_failed_or_hanging_lookup() {
+        let executor = spawn("last-good", None, Options::default(), || async {
+            let (resolver, old) = (Resolver::new(), SocketAddr::from(([192, 0, 2, 1], 7)));
+            // `127.1` resolves without a name server, but does not parse as an address.
+            let [failing, hanging, moved] = ["no such name.invalid", "hanging.invalid", "127.1"].map(|host| {
+                let known = LastGood { addresses: vec![old], at: clock::now(), is_stale: false };
+                LAST_GOOD.lock().expect("no panic").insert(host.to_owned(), known);
+                host
+            });
+            resolver.lookups.borrow_mut().insert(hanging.to_owned(), Rc::default());
+            for host in [failing, hanging] {
+                assert_eq!(resolver.resolve(host, 7).await.expect("the last good address"), [old]);
+            }
+            resolver.ask(moved, 7).await.expect("an address");
+            assert_eq!(last_good(moved, 8), Some(vec![SocketAddr::from(([127, 0, 0, 1], 8))]));
+        });
+        executor.expect("starts").join().expect("no panic");
     }
 }

@@ -194,6 +194,8 @@ pub struct PeerOptions {
     /// Maximum number of attempts to open the election port (`electionPortBindRetry`), or 0 for no limit. The attempts
     /// are one second apart.
     pub bind_tries_max: u32,
+    /// Replaces `bind_tries_max` while this server's own name resolves to no address of this machine.
+    pub name_tries_max: u32,
     /// How long it may take to connect to an election port (`cnxTimeout`).
     pub connect_timeout: Duration,
     /// How long a peer may take to identify itself on the election port (`quorumCnxnTimeoutMs`).
@@ -218,6 +220,7 @@ impl PeerOptions {
             listen_on_all: false,
             multi_address: false,
             bind_tries_max: 3,
+            name_tries_max: 3,
             connect_timeout: Duration::from_secs(5),
             handshake_timeout: Duration::from_secs(10),
             dial_budget: Duration::from_secs(20),

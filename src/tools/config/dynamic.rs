@@ -12,7 +12,8 @@
 //! and the other membership lines. It also removes the client port if this server's `server.N` line includes a client
 //! address.
 //!
-//! The rewrite keeps all other lines. That includes the comments, which Apache would drop.
+//! The rewrite keeps all other lines. That includes the comments, which Apache would drop. If this server's own line had
+//! a wildcard host, the rewrite adds `quorumListenOnAllIPs=true`, because the shared configuration names a real host.
 //!
 //! Each file is written under a temporary name, synced and renamed. The corresponding code in Apache is
 //! `QuorumPeerConfig.writeDynamicConfig`, `editStaticConfig` and `backupOldConfig`.
@@ -84,6 +85,9 @@ const NOT_A_MEMBER: &str = "# not a member: ";
 /// the dynamic file is written. At startup, it helps to detect a data volume that came from another machine.
 const IN_ZOO_CFG: &str = "# in zoo.cfg: ";
 
+/// The line in zoo.cfg that takes the place of a wildcard host.
+const LISTEN_ON_ALL: &str = "quorumListenOnAllIPs=true";
+
 /// Base name of the dynamic files if the server has no zoo.cfg.
 const NAME_DEFAULT: &str = "zoo.cfg";
 
@@ -99,6 +103,8 @@ pub(super) struct DynamicFiles {
     /// record what zoo.cfg said when the file was written. `is_foreign` later compares these comments with the current
     /// zoo.cfg. That is how it detects a `dataDir` that was copied from another machine.
     comments: String,
+    /// The result of [`has_wildcard`] at startup.
+    has_wildcard: bool,
     saved: Mutex<Saved>,
 }
 
@@ -179,9 +185,10 @@ impl DynamicFiles {
         let comments = members.map(|line| format!("\n{IN_ZOO_CFG}{line}")).collect();
         let static_file = files.path().map(Path::to_owned);
         let last_seen = last_seen.map(|last_seen| last_seen.version);
+        let has_wildcard = has_wildcard(&own, in_zoo_cfg);
         let saved = Saved { own, committed: committed.version, last_seen };
         let in_data_dir = in_data_dir(data_dir, static_file.as_deref());
-        Self { static_file, in_data_dir, comments, saved: Mutex::new(saved) }
+        Self { static_file, in_data_dir, comments, has_wildcard, saved: Mutex::new(saved) }
     }
 
     fn save_last_seen(&self, last_seen: &Membership) -> Result<(), String> {
@@ -230,7 +237,7 @@ impl DynamicFiles {
                 return write(&file, format!("{text}{}", self.comments).as_bytes());
             }
             write(&file, text.as_bytes())?;
-            point_to(static_file, &file, is_member.then_some(&*own))
+            point_to(static_file, &file, is_member.then_some(&*own), self.has_wildcard)
         })?;
         let copy = dynamic(&self.in_data_dir);
         if let Some(reason) = unchanged {
@@ -299,15 +306,23 @@ impl ConfigStore for DynamicFiles {
     }
 }
 
+/// Whether the operator has given this server a wildcard host, in its current line or in the one in zoo.cfg.
+pub(super) fn has_wildcard(own: &Member, in_zoo_cfg: Option<&Membership>) -> bool {
+    own.has_wildcard() || in_zoo_cfg.and_then(|members| members.members.get(&own.id)).is_some_and(Member::has_wildcard)
+}
+
 /// Edits zoo.cfg so that it names `dynamic` as its dynamic configuration file. `own` is this server's `server.N` line
 /// in `dynamic`.
-fn point_to(static_file: &Path, dynamic: &Path, own: Option<&Member>) -> Result<(), String> {
+fn point_to(static_file: &Path, dynamic: &Path, own: Option<&Member>, has_wildcard: bool) -> Result<(), String> {
     let erase = Erase {
         client: own.is_some_and(|own| own.client.is_some()),
         secure_client: own.is_some_and(|own| own.secure_client.is_some()),
     };
     let place = Location::File(static_file.to_owned());
-    let bytes = fs::read(static_file).map_err(|error| format!("{place}: cannot be read: {error}"))?;
+    let mut bytes = fs::read(static_file).map_err(|error| format!("{place}: cannot be read: {error}"))?;
+    if has_wildcard && !natural_lines(&bytes).iter().any(|line| line.trim_ascii() == LISTEN_ON_ALL.as_bytes()) {
+        bytes.extend(format!("\n# This server's server.N line had a wildcard address.\n{LISTEN_ON_ALL}\n").bytes());
+    }
     let dynamic = fs::canonicalize(dynamic).map_err(|error| format!("{}: {error}", dynamic.display()))?;
     let edited = edit_static(&bytes, &dynamic, erase).map_err(|error| format!("{place}: {error}"))?;
     write(static_file, &edited)

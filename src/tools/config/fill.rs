@@ -307,6 +307,7 @@ impl QuorumConfig {
                 listen_on_all: self.listen_on_all,
                 multi_address: self.multi_address,
                 bind_tries_max: self.tuning.bind_tries_max,
+                name_tries_max: self.tuning.name_tries_max,
                 connect_timeout: Duration::from_millis(u64::from(self.tuning.connect_timeout_ms)),
                 handshake_timeout: Duration::from_millis(self.tuning.handshake_timeout_ms),
                 dial_budget: self.zab.ticks(dial_ticks),

@@ -1,9 +1,10 @@
 //! The addresses on which the server listens for clients.
 
 use std::fmt;
-use std::net::{IpAddr, SocketAddr, SocketAddrV6, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 
 use zoo_core::quorum::HostPort;
+use zoo_runtime::rt::resolver;
 
 use super::ensemble::MemberLine;
 use super::error::{ConfigError, ErrorKind};
@@ -142,12 +143,7 @@ pub(super) fn client_address(
 /// all interfaces.
 fn resolve(host: &str) -> Result<Option<Host>, String> {
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    let addresses: Vec<SocketAddr> =
-        (host, 0).to_socket_addrs().map_err(|error| format!("\"{host}\" is not an address: {error}"))?.collect();
-    let first = addresses.iter().find(|address| address.is_ipv4()).or_else(|| addresses.first());
-    match first {
-        None => Err(format!("\"{host}\" has no address")),
-        Some(address) if address.ip().is_unspecified() => Ok(None),
-        Some(&address) => Ok(Some(Host::from(address))),
-    }
+    let addresses =
+        resolver::lookup_blocking(host, 0).map_err(|error| format!("\"{host}\" is not an address: {error}"))?;
+    Ok(Some(Host::from(addresses[0])).filter(|host| !host.ip.is_unspecified()))
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use zoo_core::quorum::{HostPort, Member, Membership, PeerType};
 use zoo_core::zab;
 
-use super::dynamic::ConfigFiles;
+use super::dynamic::{self, ConfigFiles};
 use super::ensemble::{self, MemberLine};
 use super::error::{ConfigError, ErrorKind};
 use super::members::{MemberLines, Own};
@@ -43,6 +43,7 @@ pub struct QuorumConfig {
     /// Whether a local session may be upgraded to a global session (`localSessionsUpgradingEnabled`).
     pub local_sessions_upgrading: bool,
     /// `quorumListenOnAllIPs`: whether the election port and the quorum port listen on all local addresses.
+    /// A wildcard host in this server's own `server.N` line implies it.
     pub listen_on_all: bool,
     /// `multiAddress.enabled`: whether a server lists all of its addresses in a handshake.
     pub multi_address: bool,
@@ -65,6 +66,8 @@ impl QuorumConfig {
 pub struct QuorumTuning {
     /// `electionPortBindRetry`: the maximum number of attempts to open the election port. 0 means no limit.
     pub bind_tries_max: u32,
+    /// The same limit while DNS does not know this server's address yet. Its default outlasts a DNS cache of 30 s.
+    pub name_tries_max: u32,
     /// `cnxTimeout`, milliseconds: how long it may take to connect to an election port.
     pub connect_timeout_ms: u32,
     /// How long a handshake at the election port may take, in milliseconds: `quorumCnxnTimeoutMs` if it is set,
@@ -86,8 +89,10 @@ impl QuorumTuning {
     fn read(settings: &mut Settings, sync_limit_ms: u64) -> Result<Self, ConfigError> {
         let natural = |number: i32, default: u32| u32::try_from(number).unwrap_or(default);
         let positive = |number: i32, default: u32| u32::try_from(number).ok().filter(|&it| it > 0).unwrap_or(default);
+        let bind_tries = settings.lenient_int("electionPortBindRetry", -1);
         let mut tuning = Self {
-            bind_tries_max: natural(settings.lenient_int("electionPortBindRetry", 3), 3),
+            bind_tries_max: natural(bind_tries, 3),
+            name_tries_max: natural(bind_tries, 60),
             connect_timeout_ms: positive(settings.lenient_int("cnxTimeout", 5000), 5000),
             handshake_timeout_ms: match u64::try_from(settings.lenient_int("quorumCnxnTimeoutMs", -1)) {
                 Ok(ms) if ms > 0 => ms,
@@ -277,6 +282,7 @@ pub(super) fn read(
         return Ok(Participation { quorum: None, own_address });
     }
     let (my_id, own) = keys.check_member(settings, lines, my_id, own)?;
+    let listen_on_all = keys.listen_on_all || dynamic::has_wildcard(&own, members.in_zoo_cfg.as_ref());
     let quorum = QuorumConfig {
         ensemble,
         last_seen: members.last_seen(multi_address)?,
@@ -290,7 +296,7 @@ pub(super) fn read(
         connect_to_learner_master_limit: keys.connect_limit,
         local_sessions: keys.local_sessions,
         local_sessions_upgrading: keys.local_sessions_upgrading,
-        listen_on_all: keys.listen_on_all,
+        listen_on_all,
         multi_address,
         tuning: keys.tuning,
         db_autocreate: keys.db_autocreate,

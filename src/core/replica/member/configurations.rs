@@ -3,11 +3,17 @@
 //! A member must save its configurations before it sends any message that depends on them. Such messages are
 //! acknowledgments, votes and the response to a `reconfig` request. [`Action::Configure`] saves the committed
 //! configuration, and also the newer proposed one if it exists. If the save fails, the member leaves the quorum.
+//!
+//! A server in a container often has `0.0.0.0` in its own `server.N` line. With `reconfigEnabled`, all members adopt the
+//! leader's lines, and nobody could connect to that address. Two rules keep it out of the shared configuration. A
+//! server takes its own host from the others' votes, before it can lead. And it keeps the host that it knows when it
+//! receives a wildcard, for example from an Apache leader.
 
 use std::sync::Arc;
 
 use crate::election::Election;
-use crate::quorum::Membership;
+use crate::ids::ServerId;
+use crate::quorum::{Member, Membership};
 use crate::replica::core::Core;
 use crate::replica::event::Action;
 
@@ -39,6 +45,31 @@ impl Configurations {
 
     pub(super) fn newest(&self) -> &Arc<Membership> {
         self.last_seen().unwrap_or(&self.active)
+    }
+
+    /// Replaces the wildcard hosts in another server's configuration with the hosts that this server knows.
+    pub(super) fn with_known_hosts(&self, mut received: Membership) -> Arc<Membership> {
+        received.fill_wildcards(self.newest());
+        received.fill_wildcards(&self.active);
+        Arc::new(received)
+    }
+
+    /// If this server's own host is a wildcard, replaces it with its host in `text`, the configuration in a peer's vote.
+    /// Returns whether it did. Nothing is saved, because the next start can learn the host in the same way.
+    pub(super) fn learn_own_host(&mut self, core: &Core, election: &mut Election, my_id: ServerId, text: &str) -> bool {
+        if !self.newest().members.get(&my_id).is_some_and(Member::has_wildcard) {
+            return false;
+        }
+        let Ok(mut theirs) = Membership::parse_text(text) else { return false };
+        theirs.members.retain(|id, _| *id == my_id);
+        let mut has_changed = false;
+        for own in self.last_seen.iter_mut().chain([&mut self.active]) {
+            has_changed |= Arc::make_mut(own).fill_wildcards(&theirs);
+        }
+        if has_changed {
+            election.set_membership(core.now().instant, self.active.clone(), self.last_seen.clone());
+        }
+        has_changed
     }
 
     /// Stores `membership` as the proposed ("last seen") configuration. If `membership` is not newer than the active

@@ -16,7 +16,7 @@ pub(super) fn handle(role: &mut Role, cx: &mut Context<'_>, event: Event) -> Ste
         Event::Reloaded(state) => handle_truncated(role, cx, *state),
         Event::Configured => return handle_configured(role, cx),
         Event::ConfigureFailed => return handle_configure_failed(role, cx),
-        Event::Notification { from, bytes } => handle_notification(cx, from, &bytes),
+        Event::Notification { from, bytes } => handle_notification(role, cx, from, &bytes),
         // The election tracks which peers are reachable, so that it does not wait for votes of unreachable peers.
         Event::PeerConnected(peer) => cx.election.connected(cx.now(), peer),
         Event::PeerLost(peer) => cx.election.disconnected(cx.now(), peer),
@@ -168,9 +168,17 @@ fn handle_install_failed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
 }
 
 /// Handles another server's vote.
-fn handle_notification(cx: &mut Context<'_>, from: ServerId, bytes: &[u8]) {
+fn handle_notification(role: &mut Role, cx: &mut Context<'_>, from: ServerId, bytes: &[u8]) {
     match Notification::decode(bytes) {
-        Ok(notification) => cx.election.handle(cx.now(), from, &notification),
+        Ok(notification) => {
+            if let Some(text) = notification.config.as_ref().filter(|_| cx.is_reconfig_enabled())
+                && cx.configurations.learn_own_host(cx.core, cx.election, cx.options.my_id(), text)
+                && let Role::Leading(leading) = role
+            {
+                leading.fill_wildcards(cx.configurations.newest());
+            }
+            cx.election.handle(cx.now(), from, &notification);
+        }
         Err(error) => tracing::warn!(target: "ensemble", from = from.0, %error, "ignoring malformed vote"),
     }
     doubt::mark_if_others_have_history(cx);

@@ -99,7 +99,7 @@ fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>
         );
         return None;
     }
-    if !recovered.same_members(newest) {
+    if !recovered.agrees_with(newest) {
         tracing::warn!(
             target: "ensemble",
             znode_members = %members,
@@ -108,5 +108,5 @@ fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>
              zoo.cfg and restart"
         );
     }
-    Some(Arc::new(recovered))
+    Some(cx.configurations.with_known_hosts(recovered))
 }

@@ -72,6 +72,13 @@ impl Leader {
         &self.options.membership
     }
 
+    /// Applies [`Membership::fill_wildcards`] to the active and the proposed configuration.
+    pub fn fill_wildcards(&mut self, known: &Membership) {
+        for own in self.options.last_seen.iter_mut().chain([&mut self.options.membership]) {
+            Arc::make_mut(own).fill_wildcards(known);
+        }
+    }
+
     /// The servers that would acknowledge a proposal now: this server and the live followers (`isQuorumSynced`).
     /// Observers do not count, even if they are about to become voters, because they do not acknowledge proposals yet.
     ///

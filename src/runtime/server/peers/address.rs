@@ -1,5 +1,9 @@
 //! Connects to peers by address, and chooses the listen addresses of this server's quorum and election ports. Host
 //! names are resolved on every use.
+//!
+//! After a pod restarts with a new IP address, a DNS cache may return the old one for half a minute. The pod can reach
+//! its peers meanwhile, so they know where it is. They try that *seen* address if the name leads nowhere. The name comes
+//! first, because behind NAT the seen address is not the peer's own.
 
 use std::fmt;
 use std::io;
@@ -9,20 +13,55 @@ use std::time::Duration;
 use zoo_core::quorum::{HostPort, Member, PeerAddress};
 
 use super::PeerOptions;
+use super::view::View;
 use crate::rt::clock;
-use crate::rt::executor::timeout;
+use crate::rt::executor::{sleep, timeout};
 use crate::rt::listener::Listener;
 use crate::rt::resolver::{self, Resolver};
 use crate::rt::socket::Stream;
 
-/// Tries the addresses of `host` in order, until a connection succeeds. The timeout `limit` includes the time for name
-/// resolution.
-pub(super) async fn connect(resolver: &Resolver, host: &HostPort, limit: Duration) -> io::Result<Stream> {
+/// The timeout of a first attempt to connect. It is short, because an outdated address often does not answer at all.
+pub(super) const FIRST_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The pause between two lookups of every member's name.
+const REFRESH_PAUSE: Duration = Duration::from_secs(10);
+
+/// The address at which the peer of `stream` is seen. `None` for a loopback address, which may be a sidecar proxy's.
+pub(super) fn seen_at(stream: &Stream) -> Option<SocketAddr> {
+    Some(stream.peer()).filter(|peer| !peer.ip().is_loopback())
+}
+
+/// Resolves the members' names again and again. An outage of DNS then finds this server with a recent address for each
+/// member, even for one that it has never had to dial.
+pub(super) async fn refresh_names(resolver: &Resolver, view: &View) {
+    loop {
+        for host in view.hosts() {
+            // Only the lookup matters: the resolver remembers its answer, however late that comes.
+            let _ = timeout(FIRST_TIMEOUT, resolver.resolve(&host, 0)).await;
+        }
+        sleep(REFRESH_PAUSE).await;
+    }
+}
+
+/// Tries the addresses of `host` in order, until a connection succeeds. If `host` is a name, the last to be tried is the
+/// IP address of `seen`. The timeout `limit` includes the time for name resolution.
+pub(super) async fn connect(
+    resolver: &Resolver,
+    host: &HostPort,
+    seen: Option<SocketAddr>,
+    limit: Duration,
+) -> io::Result<Stream> {
     let begun = clock::now();
-    let addresses = match timeout(limit, resolver.resolve(&host.host, host.port)).await {
-        Some(addresses) => addresses?,
+    let mut seen = seen.filter(|_| host.ip().is_none());
+    seen.iter_mut().for_each(|seen| seen.set_port(host.port));
+    let lookup_limit = if seen.is_some() { limit / 2 } else { limit };
+    let mut addresses = match timeout(lookup_limit, resolver.resolve(&host.host, host.port)).await {
+        Some(Ok(addresses)) => addresses,
+        _ if seen.is_some() => Vec::new(),
+        Some(Err(error)) => return Err(error),
         None => return Err(io::Error::new(io::ErrorKind::TimedOut, "host name lookup timed out")),
     };
+    addresses.extend(seen.filter(|seen| !addresses.contains(seen)));
     let mut last = io::Error::from(io::ErrorKind::TimedOut);
     let count = addresses.len() as u32;
     for (index, address) in addresses.into_iter().enumerate() {
@@ -89,7 +128,7 @@ impl Bind {
     /// The blocking variant of `resolve`.
     pub(super) fn resolve_blocking(&self) -> io::Result<Vec<SocketAddr>> {
         match self {
-            Self::Host(host) => resolver::lookup_blocking(&host.host, host.port),
+            Self::Host(host) => resolver::lookup_and_remember(&host.host, host.port),
             Self::All(port) => Ok(all(*port)),
         }
     }

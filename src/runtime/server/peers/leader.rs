@@ -7,10 +7,14 @@
 //! pause is twice as long as the previous one, up to a configured maximum. The server gives up after five pauses of the
 //! maximum length.
 //!
+//! A proxy in front of the leader cannot refuse a connection: it accepts and then closes it. So a connection that ends
+//! at once and without an answer is retried too, with the same first packet. The replica does not notice this.
+//!
 //! A connection attempt (dial) that was canceled or replaced produces no more events.
 
 use std::cell::{Cell, RefCell};
 use std::io;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -21,7 +25,7 @@ use zoo_core::replica::event::DialId;
 use super::PeerOptions;
 use super::address;
 use super::events::Events;
-use super::outbox::Outbox;
+use super::outbox::{Outbox, Overflow};
 use super::view::View;
 use crate::rt::clock;
 use crate::rt::executor::{sleep, spawn_local};
@@ -34,6 +38,12 @@ const WHOLE_PAUSES: u32 = 5;
 
 /// The first pause between two attempts to connect. Later pauses double, up to the configured `dial_pause`.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
+
+/// A connection that ends within this time and without an answer may have been closed by a proxy.
+const CLOSED_AT_ONCE: Duration = Duration::from_secs(1);
+
+/// The pauses before the retries of such connections. They are few, because a leader rejects a learner in the same way.
+const CLOSED_PAUSES_MS: [u64; 4] = [20, 80, 200, 400];
 
 /// The reader task splits `read_pause` into sleeps of this length, so that it soon notices if the pause is shortened.
 const SLOW_READ_STEP: Duration = Duration::from_millis(50);
@@ -52,6 +62,8 @@ pub(super) struct Leader {
 struct Dial {
     id: DialId,
     connection: Option<(Rc<Stream>, Rc<Outbox>)>,
+    /// A copy of all bytes sent, until the leader answers.
+    unanswered: Option<Vec<u8>>,
 }
 
 impl Leader {
@@ -64,15 +76,15 @@ impl Leader {
         Rc::new(Self { options, view, resolver, events, dial: RefCell::default(), read_pause: Cell::default() })
     }
 
-    /// Connects to `leader` and reports the result as an event.
-    pub(super) fn dial(self: &Rc<Self>, id: DialId, leader: ServerId) {
+    /// Connects to `leader` and reports the result as an event. `seen` is the address from which the leader votes.
+    pub(super) fn dial(self: &Rc<Self>, id: DialId, leader: ServerId, seen: Option<SocketAddr>) {
         let before = self.dial.borrow().as_ref().map(|dial| dial.id);
         if let Some(before) = before {
             self.hang_up(before);
         }
-        *self.dial.borrow_mut() = Some(Dial { id, connection: None });
+        *self.dial.borrow_mut() = Some(Dial { id, connection: None, unanswered: Some(Vec::new()) });
         let this = self.clone();
-        spawn_local(async move { this.run(id, leader).await });
+        spawn_local(async move { this.run(id, leader, seen).await });
     }
 
     /// Closes the connection to the leader and discards that connection's unhandled events.
@@ -90,8 +102,14 @@ impl Leader {
 
     /// Queues bytes for the next flush.
     pub(super) fn send(&self, id: DialId, bytes: Vec<u8>) {
-        let dial = self.dial.borrow();
-        let Some((_, outbox)) = self.connection(&dial, id) else { return };
+        let mut dial = self.dial.borrow_mut();
+        let Some(Dial { connection: Some((_, outbox)), unanswered, .. }) = dial.as_mut().filter(|dial| dial.id == id)
+        else {
+            return;
+        };
+        if let Some(unanswered) = unanswered {
+            unanswered.extend_from_slice(&bytes);
+        }
         if outbox.push(bytes).is_err() {
             tracing::warn!(target: "ensemble", "send queue to the leader is full, closing connection");
             drop(dial);
@@ -106,61 +124,71 @@ impl Leader {
         }
     }
 
-    fn connection<'a>(&self, dial: &'a Option<Dial>, id: DialId) -> Option<&'a (Rc<Stream>, Rc<Outbox>)> {
-        dial.as_ref().filter(|dial| dial.id == id)?.connection.as_ref()
-    }
-
     fn is_current(&self, id: DialId) -> bool {
         self.dial.borrow().as_ref().is_some_and(|dial| dial.id == id)
     }
 
-    async fn run(self: Rc<Self>, id: DialId, leader: ServerId) {
-        let stream = match self.connect(id, leader).await {
-            Ok(stream) => Rc::new(stream),
-            Err(error) => {
-                if self.is_current(id) {
+    async fn run(self: Rc<Self>, id: DialId, leader: ServerId, seen: Option<SocketAddr>) {
+        let mut pauses = CLOSED_PAUSES_MS.into_iter().map(Duration::from_millis);
+        loop {
+            let stream = match self.connect(id, leader, seen).await {
+                _ if !self.is_current(id) => return,
+                Ok(stream) => Rc::new(stream),
+                Err(error) => {
                     tracing::warn!(
                         target: "ensemble",
                         leader = leader.0, %error,
                         "the leader cannot be reached on its quorum port, looking for a leader again"
                     );
-                    self.lost(id);
+                    return self.lost(id);
                 }
-                return;
+            };
+            tracing::debug!(target: "ensemble", leader = leader.0, address = %stream.peer(), "connected to the leader");
+            let opened = clock::now();
+            self.attach(&stream);
+            let error = self.read(id, &stream).await.err();
+            tracing::debug!(target: "ensemble", leader = leader.0, ?error, "the connection to the leader has ended");
+            let is_unanswered =
+                self.dial.borrow().as_ref().is_some_and(|dial| dial.id == id && dial.unanswered.is_some());
+            match pauses.next().filter(|_| is_unanswered && clock::now().since(opened) < CLOSED_AT_ONCE) {
+                Some(pause) => sleep(pause).await,
+                None => return self.lost(id),
             }
-        };
-        {
-            let mut dial = self.dial.borrow_mut();
-            let Some(dial) = dial.as_mut().filter(|dial| dial.id == id) else { return };
-            let outbox = Outbox::new(stream.clone(), self.options.link_bytes_max);
-            dial.connection = Some((stream.clone(), outbox));
         }
-        tracing::debug!(target: "ensemble", leader = leader.0, address = %stream.peer(), "connected to the leader");
-        self.events.push(Event::LeaderConnected(id));
+    }
+
+    /// Makes `stream` the connection of the current dial. If it replaces another, it repeats what was sent there.
+    fn attach(&self, stream: &Rc<Stream>) {
+        let mut dial = self.dial.borrow_mut();
+        let Some(dial) = dial.as_mut() else { return };
+        let outbox = Outbox::new(stream.clone(), self.options.link_bytes_max);
+        match dial.connection.replace((stream.clone(), outbox.clone())) {
+            None => self.events.push(Event::LeaderConnected(dial.id)),
+            Some((_, closed)) => {
+                closed.abandon();
+                match outbox.push(dial.unanswered.clone().unwrap_or_default()) {
+                    Ok(()) => outbox.flush(),
+                    Err(Overflow) => outbox.abandon(),
+                }
+            }
+        }
+    }
+
+    /// Passes the leader's bytes to the replica, until the connection ends or the dial is canceled.
+    async fn read(&self, id: DialId, stream: &Stream) -> io::Result<()> {
         loop {
             let mut bytes = Vec::new();
-            let read = stream.read(&mut bytes).await;
-            if !self.is_current(id) {
-                return;
+            let len = stream.read(&mut bytes).await?;
+            match self.dial.borrow_mut().as_mut().filter(|dial| dial.id == id && len > 0) {
+                Some(dial) => dial.unanswered = None,
+                None => return Ok(()),
             }
-            match read {
-                Ok(1..) => {
-                    self.events.push(Event::LeaderBytes(id, bytes));
-                    self.events.taken().await;
-                    let mut waited = Duration::ZERO;
-                    while waited < self.read_pause.get() {
-                        sleep(SLOW_READ_STEP).await;
-                        waited += SLOW_READ_STEP;
-                    }
-                }
-                ended => {
-                    tracing::debug!(
-                        target: "ensemble",
-                        leader = leader.0, error = ?ended.err(), "the connection to the leader has ended"
-                    );
-                    self.lost(id);
-                    return;
-                }
+            self.events.push(Event::LeaderBytes(id, bytes));
+            self.events.taken().await;
+            let mut waited = Duration::ZERO;
+            while waited < self.read_pause.get() {
+                sleep(SLOW_READ_STEP).await;
+                waited += SLOW_READ_STEP;
             }
         }
     }
@@ -180,7 +208,7 @@ impl Leader {
 
     /// Connects to the leader. Every attempt resolves the host name again, because the leader's IP address may have
     /// changed.
-    async fn connect(&self, id: DialId, leader: ServerId) -> io::Result<Stream> {
+    async fn connect(&self, id: DialId, leader: ServerId, seen: Option<SocketAddr>) -> io::Result<Stream> {
         let Some(member) = self.view.member(leader) else {
             return Err(io::Error::new(io::ErrorKind::NotFound, format!("no server.{} is configured", leader.0)));
         };
@@ -188,15 +216,15 @@ impl Leader {
         let mut last = None;
         let whole = self.options.dial_pause;
         let (mut pause, mut whole_pauses) = (PAUSE_MIN.min(whole), 0);
+        let mut limit = address::FIRST_TIMEOUT;
         while whole_pauses < WHOLE_PAUSES {
             for address in &member.addresses {
                 let left = self.options.dial_budget.saturating_sub(clock::now().since(begun));
                 if left.is_zero() || !self.is_current(id) {
                     return Err(last.unwrap_or_else(|| io::ErrorKind::TimedOut.into()));
                 }
-                // Limit the time per address, so that an unresponsive one leaves time for the others.
-                let share = if member.addresses.len() > 1 { left.min(self.options.connect_timeout) } else { left };
-                match address::connect(&self.resolver, &address.quorum, share).await {
+                // Limit each attempt, so that an unresponsive address leaves time for the others and for a new lookup.
+                match address::connect(&self.resolver, &address.quorum, seen, left.min(limit)).await {
                     Ok(stream) => return Ok(stream),
                     Err(error) => {
                         tracing::debug!(
@@ -210,6 +238,7 @@ impl Leader {
             sleep(pause).await;
             whole_pauses += u32::from(pause == whole);
             pause = (pause * 2).min(whole);
+            limit = (limit * 2).min(self.options.connect_timeout.max(limit));
         }
         Err(last.unwrap_or_else(|| io::ErrorKind::TimedOut.into()))
     }

@@ -78,6 +78,8 @@ impl Peers {
     pub(super) fn start(options: PeerOptions, election_port: Vec<Listener>, log_folder: PathBuf) -> Self {
         let (options, view) = (Rc::new(options.clone()), Rc::new(View::new(&options)));
         let (resolver, events) = (Resolver::new(), Rc::new(Events::default()));
+        let (names, members) = (resolver.clone(), view.clone());
+        spawn_local(async move { address::refresh_names(&names, &members).await });
         Self {
             my_id: options.my_id,
             votes: Votes::start(options.clone(), view.clone(), resolver.clone(), events.clone(), election_port),
@@ -163,7 +165,7 @@ impl Peers {
 
     /// Connects to the leader, as requested by [`Action::Dial`](zoo_core::replica::Action::Dial).
     pub(super) fn dial(&self, dial: DialId, leader: ServerId) {
-        self.leader.dial(dial, leader);
+        self.leader.dial(dial, leader, self.votes.seen_at(leader));
     }
 
     /// Sends `bytes` to the leader, to carry out [`Action::ToLeader`](zoo_core::replica::Action::ToLeader).
@@ -203,13 +205,10 @@ impl Peers {
 /// Opens the election port, and blocks the calling thread meanwhile. Retries as often as configured, because in a
 /// container the server's own host name may not resolve yet.
 pub(super) fn open_election_port(options: &PeerOptions) -> Result<Vec<Listener>, BindError> {
-    address::election_binds(options, options.own.as_ref())
-        .iter()
-        .map(|bind| open(bind, options.bind_tries_max))
-        .collect()
+    address::election_binds(options, options.own.as_ref()).iter().map(|bind| open(bind, options)).collect()
 }
 
-fn open(bind: &address::Bind, tries_max: u32) -> Result<Listener, BindError> {
+fn open(bind: &address::Bind, options: &PeerOptions) -> Result<Listener, BindError> {
     let mut tries = 0;
     loop {
         let mut last = BindError::Name { name: format!("{bind}"), source: std::io::ErrorKind::NotFound.into() };
@@ -225,6 +224,9 @@ fn open(bind: &address::Bind, tries_max: u32) -> Result<Listener, BindError> {
             Err(source) => last = BindError::Name { name: format!("{bind}"), source },
         }
         tries += 1;
+        let is_name = matches!(bind, address::Bind::Host(host) if host.ip().is_none());
+        let awaits_dns = is_name && matches!(last, BindError::Name { .. } | BindError::NoSuchAddress { .. });
+        let tries_max = if awaits_dns { options.name_tries_max } else { options.bind_tries_max };
         if tries_max > 0 && tries >= tries_max {
             return Err(last);
         }

@@ -744,3 +744,66 @@ fn an_unreachable_leader_is_reported_as_lost() {
         assert!(matches!(server.next().await, Event::LeaderLost(DialId(2))), "no such server");
     });
 }
+
+/// A proxy accepts connections and closes them at once while the server behind it is down.
+#[test]
+fn connections_that_close_at_once_are_redialed_with_a_growing_pause() {
+    on_executor("votes-proxy", || async {
+        let (own, proxy) = (listen(), listen());
+        let own_port = own.local_addr().port();
+        let members = membership(&[(5, 1, own_port), (2, 2, proxy.local_addr().port())]);
+        let server = Server::start(options(5, &members), vec![own]);
+        let begun = crate::rt::clock::now();
+        for _ in 0..5 {
+            // A new vote must not cut the pause short.
+            server.notify(2, b"vote");
+            Other::accept(&proxy).await;
+        }
+        assert!(crate::rt::clock::now().since(begun) >= Duration::from_millis(50 + 100 + 200 + 400));
+        Other::dial(own_port, 2, proxy.local_addr().port()).await;
+        assert_eq!(Other::accept(&proxy).await.0.vote().await.as_deref(), Some(&b"vote"[..]));
+    });
+}
+
+#[test]
+fn a_leader_behind_a_proxy_is_dialled_again_until_it_answers_but_not_for_ever() {
+    on_executor("leader-proxy", || async {
+        let proxy = listen();
+        let members = membership(&[(1, 1, 1), (2, proxy.local_addr().port(), 2)]);
+        let mut server = Server::start(options(1, &members), Vec::new());
+        for (dial, is_answered) in [(DialId(1), true), (DialId(2), false)] {
+            server.peers.dial(dial, ServerId(2));
+            assert!(matches!(server.next().await, Event::LeaderConnected(of) if of == dial));
+            server.peers.to_leader(dial, b"follower".to_vec());
+            server.peers.flush();
+            for attempt in 1..=5 {
+                let accepted = timeout(LIMIT, proxy.accept()).await.expect("in time").expect("a connection");
+                let mut other = Other::new(Stream::adopt(accepted));
+                assert!(other.more().await);
+                assert_eq!(other.bytes, b"follower");
+                if is_answered && attempt == 3 {
+                    other.stream.write_all(b"leader").await.expect("written");
+                    assert!(matches!(server.next().await, Event::LeaderBytes(of, _) if of == dial));
+                    break;
+                }
+            }
+            assert!(matches!(server.next().await, Event::LeaderLost(of) if of == dial));
+        }
+    });
+}
+
+#[test]
+fn a_wildcard_address_is_not_announced() {
+    on_executor("votes-wildcard", || async {
+        for host in ["0.0.0.0", "[::]"] {
+            let theirs = listen();
+            let text = format!("server.1={host}:1:2\nserver.2=127.0.0.1:1:{}", theirs.local_addr().port());
+            let members = Arc::new(Membership::parse_text(&text).expect("good members"));
+            let server = Server::start(options(1, &members), Vec::new());
+            server.notify(2, b"vote");
+            let mut other = Other::new(Stream::adopt(theirs.accept().await.expect("a connection")));
+            while other.more().await {}
+            assert_eq!(other.bytes, 1_i64.to_be_bytes());
+        }
+    });
+}

@@ -2,6 +2,7 @@
 //! committed configuration or of a proposed configuration. Both configurations can change at run time.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use zoo_core::ids::ServerId;
@@ -67,6 +68,11 @@ impl View {
         let known = self.known.borrow();
         let newer = known.last_seen.iter().flat_map(|newer| newer.members.keys());
         known.committed.members.keys().chain(newer).copied().collect()
+    }
+
+    /// The hosts of all members of the committed configuration and of the proposed one.
+    pub(super) fn hosts(&self) -> BTreeSet<String> {
+        self.members().into_iter().flat_map(|id| self.election_addresses(id)).map(|address| address.host).collect()
     }
 
     /// This server's own entry, with its addresses.

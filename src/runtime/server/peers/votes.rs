@@ -7,6 +7,8 @@
 //!   lost.
 //! - While a vote is pending, its recipient is redialed with a growing pause. When an unreachable server comes back,
 //!   the first vote that it receives is therefore the current one.
+//! - A connection that closes soon after it opens counts as a failed dial. A proxy accepts connections even while the
+//!   server behind it is down.
 //! - A peer can use only a bounded amount of memory, and the work for its input is proportional to the input's size.
 //!   Frames are at most 512 KiB. If one read returns many votes, only the newest [`BURST_MAX`] are processed.
 //! - Handshakes time out, and at most [`HANDSHAKES_MAX`] can be pending.
@@ -23,15 +25,17 @@ use futures_lite::future::or;
 use zoo_core::ids::ServerId;
 use zoo_core::quorum::{HostPort, Member};
 use zoo_core::replica::Event;
+use zoo_core::time::Instant;
 use zoo_core::wire::election::{ElectionDecodeError, HELLO_ADDRESSES_MAX, Hello, HelloForm, put_frame, read_frame};
 
 use super::PeerOptions;
 use super::address::{self, Bind};
 use super::events::{Events, Signal};
 use super::view::View;
+use crate::rt::clock;
 use crate::rt::executor::{sleep, spawn_local, timeout};
 use crate::rt::listener::{Accepted, Listener};
-use crate::rt::resolver::Resolver;
+use crate::rt::resolver::{self, Resolver};
 use crate::rt::socket::Stream;
 
 /// Maximum number of accepted connections whose handshake is pending. At the limit, a new connection evicts the oldest.
@@ -106,6 +110,14 @@ struct Peer {
     dials: Rc<Signal>,
     /// The addresses from the peer's handshake. They are tried if the configured ones fail.
     announced: Vec<HostPort>,
+    /// Where the peer's request to dial back came from. The next dial tries this address, too.
+    seen_at: Option<SocketAddr>,
+    /// The other end of the most recent connection. It stands in for a name that has never resolved.
+    last_address: Option<SocketAddr>,
+    /// The pause before the next dial. It grows while connections close soon after they open.
+    redial_pause: Duration,
+    /// When that pause ends.
+    redial_at: Instant,
     is_unreachable_told: bool,
     /// A sequence number, assigned when the peer is added. When too many peers from outside the configuration connect,
     /// the one with the lowest number (the oldest) is evicted.
@@ -121,6 +133,7 @@ impl Peer {
 struct Connection {
     stream: Stream,
     to_send: Signal,
+    opened: Instant,
 }
 
 /// The result of a successful dial.
@@ -160,6 +173,11 @@ impl Votes {
 
     pub(super) fn contacts(&self) -> Vec<ServerId> {
         self.peers.borrow().iter().filter(|(_, peer)| peer.connection.is_some()).map(|(id, _)| *id).collect()
+    }
+
+    /// The address at the other end of the connection with server `id`.
+    pub(super) fn seen_at(&self, id: ServerId) -> Option<SocketAddr> {
+        address::seen_at(&self.peers.borrow().get(&id)?.connection.as_ref()?.stream)
     }
 
     /// Starts accepting election connections on these listeners.
@@ -277,7 +295,7 @@ impl Votes {
         let outcome = Rc::new(RefCell::new(None));
         let mut pause = PAUSE_MIN;
         loop {
-            let (dials, may_dial) = {
+            let (dials, may_dial, wait) = {
                 let mut peers = self.peers.borrow_mut();
                 // End this task if the server `to` was removed. Do so even if the server was added again later, because
                 // a newer task is then responsible for dialing it.
@@ -287,8 +305,12 @@ impl Votes {
                     return;
                 }
                 let going_on = Rc::strong_count(&peer.dials) - 1;
-                (peer.dials.clone(), going_on < DIALS_MAX)
+                (peer.dials.clone(), going_on < DIALS_MAX, peer.redial_at.since(clock::now()))
             };
+            if !wait.is_zero() {
+                let _ = timeout(wait, hurry.wait()).await;
+                continue;
+            }
             outcome.replace(None);
             if may_dial {
                 let (votes, dials, outcome) = (self.clone(), dials.clone(), outcome.clone());
@@ -358,7 +380,8 @@ impl Votes {
 
     /// Connects to the election port of server `to`. Tries its addresses in turn until one works.
     async fn dial_once(self: &Rc<Self>, to: ServerId) -> io::Result<Dialled> {
-        let announced = self.peers.borrow().get(&to).map(|peer| peer.announced.clone()).unwrap_or_default();
+        let take = |peer: &mut Peer| (peer.announced.clone(), peer.seen_at.take(), peer.last_address);
+        let (announced, seen, last_address) = self.peers.borrow_mut().get_mut(&to).map(take).unwrap_or_default();
         let mut addresses = Vec::new();
         for address in self.view.election_addresses(to).into_iter().chain(announced) {
             if !addresses.contains(&address) {
@@ -366,8 +389,12 @@ impl Votes {
             }
         }
         let mut last = io::Error::new(io::ErrorKind::NotFound, "the server has no address");
-        for address in addresses {
-            match address::connect(&self.resolver, &address, self.options.connect_timeout).await {
+        let limit = self.options.connect_timeout;
+        let first = seen.map(|seen| (Some(seen), limit.min(address::FIRST_TIMEOUT)));
+        let passes = first.into_iter().chain([(None, limit)]);
+        for ((seen, limit), address) in passes.flat_map(|pass| addresses.iter().map(move |address| (pass, address))) {
+            let seen = seen.or(last_address.filter(|_| resolver::last_good(&address.host, 0).is_none()));
+            match address::connect(&self.resolver, address, seen, limit).await {
                 Ok(stream) => match self.introduce(to, stream).await {
                     Ok(dialled) => return Ok(dialled),
                     Err(error) => last = error,
@@ -428,6 +455,8 @@ impl Votes {
                         peer = %stream.peer(), "handshake on the election port timed out, closing connection"
                     )
                 }
+                // Health checks and proxies connect without sending anything.
+                Some(Err(_)) if bytes.is_empty() => {}
                 Some(Err(error)) => {
                     tracing::warn!(
                         target: "ensemble",
@@ -466,9 +495,10 @@ impl Votes {
         }
         // A peer with a smaller id connects only to ask this server to dial back, so close the new connection. Also
         // close any existing connection to this peer, because it may already be broken on the peer's side.
-        drop(stream);
         let mut peers = self.peers.borrow_mut();
         let peer = peers.entry(from).or_default();
+        (peer.seen_at, peer.redial_at) = (address::seen_at(&stream), Instant::default());
+        drop(stream);
         peer.announced = hello.addresses.into_iter().map(|(host, port)| HostPort { host, port }).collect();
         if let Some(connection) = peer.connection.take() {
             connection.stream.shutdown();
@@ -515,11 +545,12 @@ impl Votes {
     fn connected(self: &Rc<Self>, id: ServerId, stream: Stream, rest: Vec<u8>) {
         stream.watch_peer(self.options.connect_timeout.max(Duration::from_secs(2)));
         tracing::debug!(target: "ensemble", server = id.0, peer = %stream.peer(), "election connection established");
-        let connection = Rc::new(Connection { stream, to_send: Signal::default() });
+        let connection = Rc::new(Connection { stream, to_send: Signal::default(), opened: clock::now() });
         {
             let mut peers = self.peers.borrow_mut();
             let peer = peers.entry(id).or_default();
             peer.is_unreachable_told = false;
+            peer.last_address = address::seen_at(&connection.stream);
             if let Some(older) = peer.connection.replace(connection.clone()) {
                 older.stream.shutdown();
                 older.to_send.set();
@@ -645,6 +676,11 @@ impl Votes {
         }
         let Some(peer) = peers.get_mut(&id) else { return };
         peer.connection = None;
+        let now = clock::now();
+        let has_lasted = now.since(connection.opened) >= PAUSE_MAX;
+        peer.redial_pause =
+            if has_lasted { Duration::ZERO } else { (peer.redial_pause * 2).clamp(PAUSE_MIN, PAUSE_MAX) };
+        peer.redial_at = now + peer.redial_pause;
         self.events.push(Event::PeerLost(id));
         connection.to_send.set();
         if peer.unsent.is_none() {
@@ -673,8 +709,11 @@ async fn read_hello(stream: &Stream, bytes: &mut Vec<u8>) -> io::Result<Hello> {
 impl PeerOptions {
     /// Builds this server's handshake. The V2 format can list several addresses, but older servers do not understand it
     /// (ZOOKEEPER-3720). So V2 is used only if `multi_address` is set.
+    ///
+    /// A wildcard address is never announced, because older servers would dial it and reach themselves (ZOOKEEPER-2164).
+    /// Without an address, every release looks this server up in its own configuration.
     fn hello(&self, own: Option<&Member>) -> Hello {
-        let addresses = own.into_iter().flat_map(|member| &member.addresses);
+        let addresses = own.into_iter().flat_map(|member| &member.addresses).filter(|own| !own.election.is_wildcard());
         let mut room = HELLO_ADDRESSES_MAX;
         let fitting =
             addresses.map(|address| (address.election.java_host(), address.election.port)).take_while(|(host, _)| {
@@ -683,10 +722,12 @@ impl PeerOptions {
                 room = room.saturating_sub(host.len() + 9);
                 room > 0
             });
-        Hello {
-            form: if self.multi_address { HelloForm::V2 } else { HelloForm::V1 },
-            server: self.my_id,
-            addresses: fitting.collect(),
-        }
+        let addresses: Vec<_> = fitting.collect();
+        let form = match (addresses.is_empty(), self.multi_address) {
+            (true, _) => HelloForm::BareId,
+            (false, false) => HelloForm::V1,
+            (false, true) => HelloForm::V2,
+        };
+        Hello { form, server: self.my_id, addresses }
     }
 }

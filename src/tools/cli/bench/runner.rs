@@ -1,7 +1,7 @@
 //! Runs the load generator through its phases: connect, create the znodes, measure under load, clean up.
 
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver};
@@ -15,6 +15,7 @@ use zoo_core::wire::path;
 use zoo_runtime::client::{ConnectString, CreateMode, HostPort};
 use zoo_runtime::rt::limits;
 use zoo_runtime::rt::process::cpu_time;
+use zoo_runtime::rt::resolver;
 use zoo_runtime::rt::signal;
 use zoo_runtime::tls::Connector;
 
@@ -131,8 +132,8 @@ fn check(args: &LoadArgs) -> Result<Vec<HostPort>, Failure> {
 }
 
 fn resolve(hosts: &[HostPort]) -> Result<Arc<[SocketAddr]>, Failure> {
-    let first = |host: &HostPort| match (host.host.as_str(), host.port).to_socket_addrs() {
-        Ok(mut found) => found.next().ok_or_else(|| format!("{host} has no address")),
+    let first = |host: &HostPort| match resolver::lookup_blocking(&host.host, host.port) {
+        Ok(found) => Ok(found[0]),
         Err(error) => Err(format!("{host}: {error}")),
     };
     Ok(hosts.iter().map(first).collect::<Result<Vec<_>, _>>()?.into())

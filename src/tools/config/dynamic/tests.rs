@@ -263,3 +263,19 @@ fn a_restart_after_a_crash_at_any_operation_finds_what_was_saved() {
         }
     }
 }
+
+/// The host by which the others know a server may be that of a load balancer, on which the server cannot listen.
+#[test]
+fn a_server_with_a_wildcard_address_still_listens_on_all_after_a_reconfiguration() {
+    for is_read_only in [false, true] {
+        let first = line(1, "participant").replacen("127.0.0.1", "0.0.0.0", 1) + &line(2, "participant");
+        let home = Home::new(1, &first, is_read_only);
+        let files = home.start().2;
+        for version in [1, 2] {
+            files.save(&voters(&[1, 2], version), None).unwrap();
+            let quorum = home.load().quorum.unwrap();
+            assert!(quorum.ensemble.version == version && quorum.listen_on_all && !quorum.own.has_wildcard());
+        }
+        assert_eq!(fs::read_to_string(home.cfg()).unwrap().matches(LISTEN_ON_ALL).count(), usize::from(!is_read_only));
+    }
+}

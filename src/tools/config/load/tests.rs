@@ -396,7 +396,7 @@ fn exposed_quorum_and_election_ports_are_detected() {
     };
     assert_eq!(ports("zk1", ""), [2888, 3888]);
     assert_eq!(ports("0.0.0.0", ""), [2888, 3888]);
-    for loopback in ["127.0.0.1", "localhost", "[::1]"] {
+    for loopback in ["127.0.0.1", "localhost", "[::1]", "[::1%lo]"] {
         assert_eq!(ports(loopback, ""), [0; 0], "{loopback}");
         assert_eq!(ports(loopback, "quorumListenOnAllIPs=true\n"), [2888, 3888], "{loopback}");
     }
@@ -608,6 +608,7 @@ fn a_link_local_address_keeps_its_zone() {
     let listen = |lines: &str| Zoo::new(lines).load().unwrap().client.listen.unwrap().to_string();
     assert_eq!(listen("dataDir=DIR\nclientPort=5\nclientPortAddress=fe80::1%lo"), "[fe80::1%1]:5");
     assert_eq!(listen("dataDir=DIR\nclientPort=5\nclientPortAddress=[fe80::1%1]"), "[fe80::1%1]:5");
+    assert_eq!(listen("dataDir=DIR\nclientPort=5\nclientPortAddress=::1%lo"), "[::1]:5");
     assert!(
         Zoo::new("dataDir=DIR\nclientPort=5\nclientPortAddress=fe80::1%nosuch").error().contains("is not an address")
     );

@@ -80,6 +80,10 @@ async fn resolve(address: &HostPort) -> io::Result<Vec<SocketAddr>> {
     if let Ok(ip) = address.host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, address.port)]);
     }
+    // The ensemble's connections keep the members' addresses up to date, and know them while DNS fails.
+    if let Some(addresses) = resolver::last_good(&address.host, address.port) {
+        return Ok(addresses);
+    }
     let (address, (reply, answer)) = (address.clone(), oneshot::channel());
     let look_up = move || drop(reply.send(resolver::lookup_blocking(&address.host, address.port)));
     limits::spawn_thread("zoo-http-dns", None, look_up)?;

@@ -1,6 +1,5 @@
 //! How a learner handles a reconfiguration.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::ids::SessionId;
@@ -140,15 +139,15 @@ impl Reconfiguration {
 /// came in a transaction.
 pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u8], is_awaited: bool) -> Step {
     if cx.is_reconfig_enabled() {
-        match parse(text) {
+        match parse(text).map(|received| cx.configurations.with_known_hosts(received)) {
             // Ignore a reconfig transaction whose configuration is no newer than the active one. The leader may replay
             // such old transactions during catch-up. This check does not apply to a configuration that came with
             // NEWLEADER (`is_awaited`).
             Some(membership) if !is_awaited && membership.version <= cx.configurations.active().version => {}
-            Some(membership) => cx.configurations.set_last_seen(cx.core, cx.election, Arc::new(membership)),
+            Some(membership) => cx.configurations.set_last_seen(cx.core, cx.election, membership),
             None => tracing::error!(
                 target: "ensemble",
-                config = %String::from_utf8_lossy(text), "leader proposed an invalid configuration, ignoring it"
+                config = ?String::from_utf8_lossy(text), "leader proposed an invalid configuration, ignoring it"
             ),
         }
     } else {
@@ -182,10 +181,11 @@ pub(super) fn handle_proposed(zab: &mut Learner, cx: &mut Context<'_>, text: &[u
 /// quorum of the old configuration and elect a second leader.
 fn can_keep(own: &Membership, leaders_text: &[u8]) -> bool {
     let theirs = parse(leaders_text);
-    if theirs.as_ref().is_some_and(|theirs| theirs.same_members(own)) {
+    if theirs.as_ref().is_some_and(|theirs| theirs.agrees_with(own)) {
         return true;
     }
-    let (text, version) = (String::from_utf8_lossy(leaders_text), theirs.map_or(0, |theirs| theirs.version));
+    let (text, version) =
+        (String::from_utf8_lossy(leaders_text).replace('\n', " "), theirs.map_or(0, |theirs| theirs.version));
     if version <= own.version || !Membership::is_reconfiguration(version) {
         tracing::warn!(
             target: "ensemble",
@@ -210,7 +210,7 @@ fn can_keep(own: &Membership, leaders_text: &[u8]) -> bool {
 /// have configuration files from later epochs.
 pub(super) fn log_if_older(cx: &Context<'_>, activated: &Membership) {
     let present = cx.configurations.active();
-    if cx.is_reconfig_enabled() && activated.version < present.version && !activated.same_members(present) {
+    if cx.is_reconfig_enabled() && activated.version < present.version && !activated.agrees_with(present) {
         tracing::error!(
             target: "ensemble",
             leader_version = format_args!("{:x}", activated.version),

@@ -2,7 +2,6 @@
 //! the log and the network link to the leader.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -482,7 +481,8 @@ impl Following {
 
     /// Activates a configuration on the leader's instruction.
     fn activate(&mut self, cx: &mut Context<'_>, text: &[u8], designated: Option<ServerId>) -> Step {
-        let Some(membership) = reconfiguring::parse(text).map(Arc::new) else { return Ok(()) };
+        let Some(membership) = reconfiguring::parse(text) else { return Ok(()) };
+        let membership = cx.configurations.with_known_hosts(membership);
         reconfig::log_if_older(cx, &membership);
         let before = cx.configurations.activate(cx.core, cx.election, &membership);
         let leader = self.zab.leader();

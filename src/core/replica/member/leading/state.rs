@@ -290,6 +290,11 @@ impl Leading {
         self.zab.voter_looking(now, voter);
     }
 
+    /// Passes on this server's own host. The only voter of an ensemble learns that host after its election.
+    pub(crate) fn fill_wildcards(&mut self, known: &Membership) {
+        self.zab.fill_wildcards(known);
+    }
+
     pub(crate) fn handle_epochs_saved(&mut self, cx: &Context<'_>) {
         let epochs = cx.disk.epochs();
         self.zab.epochs_saved(cx.now(), epochs.accepted, epochs.current);

@@ -325,3 +325,40 @@ fn a_configuration_in_data_copied_from_other_hosts_is_ignored() {
     assert_eq!(last_seen(own, "server.1=x:1:2\nserver.2=y:1:2\nversion=500000001"), None);
     assert_eq!(last_seen(own, "server.1=x:1:2\nserver.2=b:1:2\nversion=500000001"), Some(0x5_0000_0001));
 }
+
+/// Gives each of these servers the wildcard as its own host, and runs the first election.
+fn led_with_wildcards(mut world: World, ids: &[i64], lines: &str) -> World {
+    for id in ids {
+        let own = lines
+            .replace(&format!("server.{id}={}", ["a", "b", "c"][*id as usize - 1]), &format!("server.{id}=0.0.0.0"));
+        let options = pipeline::Options { reconfig_enabled: true, ..pipeline::Options::default() };
+        let mut server = replica(*id, &Arc::new(Membership::parse_text(&own).unwrap()), options, world.now());
+        server.handle(world.now(), Event::room(u64::MAX / 2, false));
+        world.servers.insert(*id, server);
+    }
+    world.run(5_000);
+    world
+}
+
+#[test]
+fn a_wildcard_as_the_own_address_does_not_enter_the_shared_configuration() {
+    let world = led_with_wildcards(World::new(), &[1, 2, 3], "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2");
+    let expected = led().shown(3);
+    for id in 1..=3 {
+        assert_eq!((world.shown(id), world.membership(id).to_text()), (expected.clone(), expected.clone()), "{id}");
+    }
+}
+
+#[test]
+fn the_only_voter_learns_its_address_from_a_joining_server() {
+    let mut world = World::new();
+    world.up = [1].into();
+    let mut world = led_with_wildcards(world, &[1], "server.1=a:1:2");
+    assert_eq!(world.leader(), 1);
+    world.up.insert(2);
+    let world = led_with_wildcards(world, &[2], "server.1=a:1:2\nserver.2=b:1:2:observer");
+    assert_eq!(world.servers[&2].standing(), Standing::Observing);
+    for id in [1, 2] {
+        assert!(world.membership(id).to_text().starts_with("server.1=a:1:2:"), "{:?}", world.membership(id));
+    }
+}
