@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use zoo_core::storage::disk::{Completion, Disk, DiskError, FileEntry, FileId, NameOperation, Operation, Took};
+use zoo_core::storage::disk::{
+    Completion, Disk, DiskError, FileEntry, FileId, FileStat, NameOperation, Operation, Took,
+};
 use zoo_core::storage::is_beside_snapshots;
 
 use super::memory::{Memory, is_in_memory};
@@ -141,5 +143,25 @@ impl Disk for Tmpfs {
 
     fn submit_names(&mut self, operation: NameOperation, token: u64) -> Result<(), DiskError> {
         self.disk.submit_names(operation, token)
+    }
+
+    fn stat(&mut self, name: &str) -> Option<FileStat> {
+        self.disk.stat(name)
+    }
+
+    fn stat_open(&mut self, file: FileId) -> Result<FileStat, DiskError> {
+        self.disk.stat_open(file)
+    }
+
+    fn has_directory_changed(&mut self) -> bool {
+        self.disk.has_directory_changed()
+    }
+
+    fn lost_directory(&mut self) -> Option<String> {
+        self.disk.lost_directory()
+    }
+
+    fn reclaim_directory(&mut self) -> Result<(), DiskError> {
+        self.disk.reclaim_directory()
     }
 }

@@ -393,7 +393,7 @@ impl Votes {
         let first = seen.map(|seen| (Some(seen), limit.min(address::FIRST_TIMEOUT)));
         let passes = first.into_iter().chain([(None, limit)]);
         for ((seen, limit), address) in passes.flat_map(|pass| addresses.iter().map(move |address| (pass, address))) {
-            let seen = seen.or(last_address.filter(|_| resolver::last_good(&address.host, 0).is_none()));
+            let seen = seen.or_else(|| last_address.filter(|_| resolver::last_good(&address.host, 0).is_none()));
             match address::connect(&self.resolver, address, seen, limit).await {
                 Ok(stream) => match self.introduce(to, stream).await {
                     Ok(dialled) => return Ok(dialled),
