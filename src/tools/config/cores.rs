@@ -177,7 +177,7 @@ impl Cores {
             cores = Self::lay_out(all, disk, &CoreSettings { shards, ..settings.clone() })?;
         }
         let uses_all = all.iter().all(|core| cores.shards.contains(core) || [cores.replica, cores.log].contains(core));
-        cores.is_pinned = settings.pin.unwrap_or(settings.names_cores() || machine.is_exclusive && uses_all);
+        cores.is_pinned = settings.pin.unwrap_or_else(|| settings.names_cores() || machine.is_exclusive && uses_all);
         // Spinning takes time from the other users of a core, and uses up a quota.
         let may_spin = cores.is_pinned && wanted == all.len();
         cores.spin_us = settings.spin_us.unwrap_or(if may_spin { cores.spin_us } else { 0 });
