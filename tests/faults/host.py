@@ -5,7 +5,7 @@ import os
 import socket
 
 from tests.admin.web import admin_keys, fetch
-from tests.faults.common import SYSTEM_ERROR, Client, Skip, case, mounted, new_server
+from tests.faults.common import SYSTEM_ERROR, Client, Skip, case, mounted, new_server, wait_for
 from tests.faults.memory import CONFIG, fill_memory, group, refuses_and_resumes
 from tests.faults.surroundings import serves_and_keeps
 from tests.lib.servers import four_letters
@@ -66,6 +66,7 @@ def hidden_proc_and_sys():
             serves_and_keeps(server)
             if os.path.exists("/proc/net/if_inet6") and "0" * 31 + "1" in open("/proc/net/if_inet6").read():
                 assert four_letters("::1", server.port, b"ruok") == b"imok"
+            wait_for("the admin port is ready", lambda: fetch(server, "/health/ready").status == 200)
             environment = fetch(server, "/commands/envi").json()
             assert environment["host.name"] == socket.gethostname() and environment["os.memory.max"] != "0MB", environment
             for path in ("/metrics", "/commands/monitor", "/commands/dump", "/console/api/overview", "/health/ready"):

@@ -47,7 +47,7 @@ def listings_of_too_many_ephemerals():
         assert b"zk_watch_count\t0\n" in word(server, "mntr"), "a refused request has set a watch"
         assert owner.ask(Op.GET_EPHEMERALS, string("/000"))[2].i32() == 10
         for path in ("children?path=/", f"session?id={owner.session:#x}", "sessions"):
-            assert fetch(server, f"/console/api/{path}").json()["rows"], path
+            assert fetch(server, f"/console/api/{path}", headers={"X-Zoo-Console": "1"}).json()["rows"], path
         assert b"sid=" in word(server, "cons")
 
 
