@@ -13,7 +13,7 @@ use std::collections::{HashMap, VecDeque};
 
 use foldhash::fast::FixedState;
 
-use super::waiting::{Resumed, SyncDone, Waiting, WaitingLines};
+use super::waiting::{SyncDone, Waiting, WaitingLines};
 use crate::ids::SessionId;
 use crate::pipeline::{CONFIG_PATH, Followed, LearnerReopened, Reopened, Route, begins_end};
 use crate::replica::batch::ReplyKind;
@@ -125,7 +125,7 @@ impl Forwarding {
         match self.waiting.sync_done(core.pipeline().zxid()) {
             Some(SyncDone::Own) => return true,
             Some(SyncDone::Of(session)) => self.answer_ready(core, session),
-            Some(SyncDone::Resume(Resumed { session, connection, timeout_ms })) => {
+            Some(SyncDone::Resume { session, connection, timeout_ms }) => {
                 // If the session has ended or moved again meanwhile, the connection is closed and gets no response.
                 clients::reply_resumed(core, connection, session, timeout_ms);
             }
@@ -233,7 +233,7 @@ impl Forwarding {
             return core.reply(connection, ReplyKind::Refused);
         };
         clients::close_previous(core, previous_owner);
-        self.waiting.push_resume(Resumed { session, connection, timeout_ms });
+        self.waiting.push_resume(session, connection, timeout_ms);
         request_sync(zab, session);
     }
 

@@ -148,7 +148,7 @@ enum Sync {
     /// A client's request. The response repeats `path`.
     Client { session: SessionId, connection: ConnectionId, xid: Xid, path: Option<String> },
     /// The handshake of a resumed session.
-    Resume(Resumed),
+    Resume { session: SessionId, connection: ConnectionId, timeout_ms: i32 },
     /// A request of this server that belongs to no client.
     Own,
 }
@@ -159,17 +159,9 @@ pub(super) enum SyncDone {
     /// An entry in this session's queue. Responses may now be ready at the front of that queue.
     Of(SessionId),
     /// A handshake from [`WaitingLines::push_resume`].
-    Resume(Resumed),
+    Resume { session: SessionId, connection: ConnectionId, timeout_ms: i32 },
     /// A request from [`WaitingLines::push_own_sync`].
     Own,
-}
-
-/// A session that has moved to a new connection, whose handshake is not answered yet.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Resumed {
-    pub(super) session: SessionId,
-    pub(super) connection: ConnectionId,
-    pub(super) timeout_ms: i32,
 }
 
 /// The unanswered client requests, in one queue per session.
@@ -199,9 +191,9 @@ impl WaitingLines {
 
     /// Queues the `sync` that precedes the response to a handshake. Drops the requests of the session's old connection,
     /// which may never be answered and would then block the new connection.
-    pub(super) fn push_resume(&mut self, resumed: Resumed) {
-        self.forget(resumed.session);
-        self.syncs.push_back(Sync::Resume(resumed));
+    pub(super) fn push_resume(&mut self, session: SessionId, connection: ConnectionId, timeout_ms: i32) {
+        self.forget(session);
+        self.syncs.push_back(Sync::Resume { session, connection, timeout_ms });
     }
 
     /// Completes the oldest `sync`. All transactions up to `zxid` must already be applied. Returns `None` if the
@@ -213,7 +205,9 @@ impl WaitingLines {
         };
         match self.syncs.pop_front()? {
             Sync::Own => Some(SyncDone::Own),
-            Sync::Resume(resumed) => Some(SyncDone::Resume(resumed)),
+            Sync::Resume { session, connection, timeout_ms } => {
+                Some(SyncDone::Resume { session, connection, timeout_ms })
+            }
             Sync::Client { session, connection, xid, path } => {
                 let waiting = self.lines.get_mut(&session)?.iter_mut().find(|it| is_open_sync(it, connection))?;
                 let mut frame = Vec::new();
