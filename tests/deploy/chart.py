@@ -18,7 +18,8 @@ EVERYTHING = (
     "extraVolumes[0].name=keys,extraVolumeMounts[0].name=keys,topologySpreadConstraints[0].maxSkew=1",
     *(f"networkPolicy.{port}From[0].ipBlock.cidr=10.0.0.0/8" for port in ("clients", "metrics", "admin")),
 )
-REFUSED = ("replicaCount=0", "replicas=5", "podAntiAffinity=hard", "config.reconfigEnabled=false", r"config.server\.4=a:1:2")
+REFUSED = ("replicaCount=0", "replicas=5", "podAntiAffinity=hard", "config.reconfigEnabled=false", r"config.server\.4=a:1:2",
+           "config.leaderServes=false")
 
 
 def output(*command):
