@@ -57,14 +57,6 @@ impl Membership {
             Change::Some { joining, leaving } => self.with_some_changed(joining, leaving, rules)?,
         };
         changed.fill_wildcards(self);
-        if let Some(new) =
-            changed.members.values().find(|new| new.has_wildcard() && !self.members.contains_key(&new.id))
-        {
-            let id = new.id.0;
-            return Err(arguments(format!(
-                "server.{id} has a wildcard address; give one that the others can connect to"
-            )));
-        }
         if !rules.multi_address && changed.members.values().any(|member| member.addresses.len() > 1) {
             return Err(arguments("more than one address for a server, while multiAddress.enabled is false"));
         }
@@ -238,11 +230,11 @@ mod tests {
     }
 
     #[test]
-    fn a_wildcard_address_does_not_enter_the_configuration() {
+    fn a_wildcard_does_not_replace_a_known_host() {
         let changed = some("server.2=0.0.0.0:5:6;3", "").unwrap();
         assert!(changed.contains("server.2=b:5:6:participant"), "{changed}");
-        for refused in [some("server.4=0.0.0.0:1:2;3", ""), all("server.1=a:1:2,server.4=[::]:1:2")] {
-            assert!(matches!(&refused, Err(ChangeRefused::Arguments(why)) if why.contains("wildcard")), "{refused:?}");
-        }
+        // Apache accepts this, and kazoo's tests rely on it.
+        let added = some("server.4=0.0.0.0:7:8:observer;9", "").unwrap();
+        assert!(added.contains("server.4=0.0.0.0:7:8:observer"), "{added}");
     }
 }
