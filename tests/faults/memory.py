@@ -52,7 +52,7 @@ def fill_memory(server, client):
 def refuses_and_resumes(server):
     client = Client(server)
     count = fill_memory(server, client)
-    assert "memory is nearly full" in server.log(), server.log_tail()
+    wait_for("the refusal is logged", lambda: "memory is nearly full" in server.log())
     assert client.create("/more", b"") == SYSTEM_ERROR
     assert client.set("/n0", bytes(500_001)) == SYSTEM_ERROR
     assert client.set("/n0", bytes(500_000)) == 0
