@@ -220,6 +220,7 @@ def largest(ensemble, load):
             fence(reader)
             must(ensemble, None, reader.exists(names[0]), f"ephemerals of {kilobytes} KB of names on {identity}")
             reader.end()
+            client.ping()  # on a busy machine, this loop outlasts the idle client's session
     load.progress()
     ensemble.kill(1)
     client.create("/while-away", b"")
