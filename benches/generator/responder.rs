@@ -26,7 +26,7 @@ const DIGITS: usize = 9;
 /// The longest time that the responder sleeps before it checks whether to stop.
 const TICK: Duration = Duration::from_millis(20);
 
-const LISTENER: usize = usize::MAX;
+const LISTENER: usize = usize::MAX - 1;
 
 /// The size of the responder's data, and the ways in which it misbehaves. In the fields below, "the n-th request"
 /// counts only getData requests.
