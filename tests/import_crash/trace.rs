@@ -90,14 +90,15 @@ impl Model {
     }
 }
 
-/// The number and first argument of the system call at which a process is stopped.
-fn system_call(pid: i32) -> (libc::c_long, u64) {
+/// The number and first two arguments of the system call at which a process is stopped.
+fn system_call(pid: i32) -> (libc::c_long, u64, u64) {
     let text = fs::read_to_string(format!("/proc/{pid}/syscall")).expect("a stopped process");
     let words: Vec<_> = text.split_whitespace().collect();
-    (words[0].parse().expect("a number"), u64::from_str_radix(&words[1][2..], 16).expect("a number"))
+    let argument = |at: usize| u64::from_str_radix(&words[at][2..], 16).expect("a number");
+    (words[0].parse().expect("a number"), argument(1), argument(2))
 }
 
-/// Runs the command until it exits or binds a port. Returns each distinct state (image) in which a power cut during
+/// Runs the command until it exits or opens a port. Returns each distinct state (image) in which a power cut during
 /// that run could leave the command's working directory.
 pub(crate) fn power_cuts(mut command: Command) -> BTreeSet<Image> {
     const READ_ONLY: [libc::c_long; 6] =
@@ -121,7 +122,7 @@ pub(crate) fn power_cuts(mut command: Command) -> BTreeSet<Image> {
         // SAFETY: `status` is valid for the call.
         assert_eq!(unsafe { libc::waitpid(pid, &raw mut status, 0) }, pid);
         assert!(libc::WIFSTOPPED(status) && libc::WSTOPSIG(status) == libc::SIGTRAP, "status {status:#x}");
-        let (call, argument) = system_call(pid);
+        let (call, argument, second) = system_call(pid);
         if !READ_ONLY.contains(&call) {
             model.scan(&root, false).expect("scanned");
             images.extend(model.images(&root, inode));
@@ -131,10 +132,12 @@ pub(crate) fn power_cuts(mut command: Command) -> BTreeSet<Image> {
                 let inode = fs::metadata(format!("/proc/{pid}/fd/{argument}")).expect("an open file").ino();
                 model.synced.extend(model.current.get(&inode).map(|node| (inode, node.clone())));
             }
-            libc::SYS_bind | libc::SYS_exit_group => {
+            // Before an import, the server only checks that its port is free. That listener has a backlog of 1.
+            libc::SYS_listen if second == 1 => {}
+            libc::SYS_listen | libc::SYS_exit_group => {
                 child.kill().expect("killed");
                 let output = child.wait_with_output().expect("ended");
-                assert!(call == libc::SYS_bind || argument == 0, "{output:?}");
+                assert!(call == libc::SYS_listen || argument == 0, "{output:?}");
                 return images;
             }
             _ => {}
