@@ -22,7 +22,7 @@ use super::map::{Heap, Map};
 use super::view::View;
 use super::znode::{Descendants, SubtreeId, Znode, split_path};
 
-/// A subtree is *large* if the [`weight`] values of its descendants add up to at least this number. For each large
+/// A subtree is *large* if the `weight` values of its descendants add up to at least this number. For each large
 /// subtree, a version stores the number of descendants. For a smaller subtree, a reader counts the descendants by
 /// visiting them, which takes up to 2 ms.
 pub const LARGE: u32 = 4096;

@@ -357,7 +357,8 @@ fn the_only_voter_learns_its_address_from_a_joining_server() {
     assert_eq!(world.leader(), 1);
     world.up.insert(2);
     let world = led_with_wildcards(world, &[2], "server.1=a:1:2\nserver.2=b:1:2:observer");
-    assert_eq!(world.servers[&2].standing(), Standing::Observing);
+    // The leader's configuration does not list server 2. As in Apache, it then follows without a vote.
+    assert_eq!(world.servers[&2].standing(), Standing::Following);
     for id in [1, 2] {
         assert!(world.membership(id).to_text().starts_with("server.1=a:1:2:"), "{:?}", world.membership(id));
     }
