@@ -225,16 +225,17 @@ def lost_lock_file():
         assert code == 3 and "is in use by" in said, said
 
 
+def accepts_a_write(member):
+    with contextlib.suppress(Gone), Client(member) as client:
+        return client.create(f"/{client.session:x}") == 0
+
+
 @case
 def lost_files_ensemble():
     """All members lose their files at once, as with one cron job on every machine. They keep their data and epochs."""
     def epochs(member):
         with open(os.path.join(member.data_folder, "zoo-1", "epochs.1"), "rb") as file:
             return file.read()
-
-    def accepts_a_write(member):
-        with contextlib.suppress(Gone), Client(member) as client:
-            return client.create(f"/{client.session:x}") == 0
 
     with Ensemble(["zoo"] * 3) as ensemble:
         members = list(ensemble.members.values())
@@ -256,3 +257,20 @@ def lost_files_ensemble():
             leader = ensemble[ensemble.start()]
             for member in members:
                 writer.check(member)
+
+
+@case
+def touched_file_of_a_needed_follower():
+    """The quorum waits for a follower, whose log waits for a snapshot. Writes go on although no timeout expires."""
+    with Ensemble(["zoo"] * 3, config={"syncLimit": 1000}) as ensemble:
+        leader = ensemble[ensemble.start()]
+        follower, other = (member for member in ensemble.members.values() if member is not leader)
+        other.kill()
+        writer = Writer(leader)
+        with writer.writing():
+            wait_for("the follower notices", lambda: os.utime(current_segment(follower.data_folder)) or "(modified)" in follower.log())
+            wait_for("the follower restores its files", lambda: restores(follower))
+            wait_for("the ensemble accepts writes", lambda: accepts_a_write(leader))
+        ensemble.kill(*ensemble.ids)
+        ensemble.start()
+        writer.check(follower)

@@ -208,12 +208,15 @@ impl Member {
     }
 
     pub(crate) fn offer_snapshot(&mut self, core: &mut Core) {
-        // A leader's tree already contains the open batch, which may be waiting for an acknowledgment from the log.
-        if let Role::Leading(leading) = &mut self.role
-            && core.open().last().is_some()
-        {
-            leading.launch(core);
-        }
+        self.run(core, |role, cx| match role {
+            // A leader's tree already contains the open batch, which may be waiting for an acknowledgment from the log.
+            Role::Leading(leading) if cx.core.open().last().is_some() => {
+                leading.launch(cx.core);
+                Ok(())
+            }
+            Role::Following(following) => following.leave_if_snapshot_is_blocked(cx.core),
+            _ => Ok(()),
+        });
         if !self.disk.is_rebuilding() {
             core.offer_snapshot();
         }

@@ -51,6 +51,8 @@ pub(crate) struct Following {
     backlog: Backlog,
     /// Uncommitted proposals, not yet applied.
     pending: VecDeque<(Zxid, Bytes)>,
+    /// The zxid of the tree when the log last asked for a snapshot.
+    offered: Option<Zxid>,
     forwarding: Forwarding,
     reconfiguration: Reconfiguration,
     /// The number of pings from the leader that this server has not answered yet. It delays its answers while it saves
@@ -88,6 +90,7 @@ impl Following {
             uplink: Uplink::connect(cx.core, dial, leader, pause, cx.options.packet_bytes_max()),
             backlog: Backlog::default(),
             pending: VecDeque::new(),
+            offered: None,
             forwarding: Forwarding::default(),
             reconfiguration: Reconfiguration::default(),
             unanswered_pings: 0,
@@ -139,6 +142,17 @@ impl Following {
     /// that configuration has been saved.
     pub(crate) fn leave_if_due(&mut self, cx: &mut Context<'_>) -> Step {
         if self.reconfiguration.is_leaving() { self.reconfiguration.finish_if_saved(cx) } else { Ok(()) }
+    }
+
+    /// Call this when the log asks for a snapshot to replace an overwritten file. The log withholds its acknowledgments
+    /// until it has one, and the tree lacks the pending records. If the quorum needs this member, they never commit. So
+    /// it stops following if nothing has committed since the last request, which applies them.
+    pub(crate) fn leave_if_snapshot_is_blocked(&mut self, core: &Core) -> Step {
+        let applied = core.pipeline().view().zxid();
+        if self.offered.replace(applied) == Some(applied) && !self.pending.is_empty() {
+            return Err(StepDown::because("a data file was overwritten, and its uncommitted records must be saved"));
+        }
+        Ok(())
     }
 
     /// Reconnects to the same leader, without an election, and requests a snapshot. This is needed when the leader's
