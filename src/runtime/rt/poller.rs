@@ -53,12 +53,20 @@ impl Poller {
         // SAFETY: the call takes no pointers.
         let timer = own(unsafe { libc::timerfd_create(libc::CLOCK_MONOTONIC, libc::TFD_CLOEXEC) })?;
         let this = Self { epoll, timer, expiry: None, events: Vec::with_capacity(EVENTS_DEFAULT) };
-        this.add(&this.timer, TIMER_TOKEN)?;
+        this.register(&this.timer, TIMER_TOKEN)?;
         Ok(this)
     }
 
     /// Watches a socket until it is closed.
+    ///
+    /// # Panics
+    /// If `token` is `usize::MAX`, which the poller's timer uses.
     pub fn add(&self, socket: &impl AsRawFd, token: usize) -> io::Result<()> {
+        assert_ne!(token, TIMER_TOKEN, "the poller reserves this token");
+        self.register(socket, token)
+    }
+
+    fn register(&self, socket: &impl AsRawFd, token: usize) -> io::Result<()> {
         let interest = libc::EPOLLIN | libc::EPOLLOUT | libc::EPOLLRDHUP | libc::EPOLLET;
         let mut event = libc::epoll_event { events: interest.cast_unsigned(), u64: token as u64 };
         // SAFETY: both descriptors are open while they are borrowed, and the event is only read.
