@@ -58,12 +58,16 @@ def watches_restored_around_a_login():
         seen = owner.ask(Op.SYNC, string("/"))[0]
         create_private(owner, "/born", "/parent/child")
         assert owner.set("/changed", b"new") == 0
-        early, late = log_in(Client(server)), Client(server)
-        for client in (early, late):
+        early, late, removed = log_in(Client(server)), Client(server), Client(server)
+        for client in (early, late, removed):
             assert client.ask(Op.SET_WATCHES, set_watches_body(seen, ["/same", "/changed"], ["/born"], ["/parent"]))[1] == 0
         assert events(log_in(late, b"other:secret")) == []
+        for path, kind in (("/same", 3), ("/changed", 2), ("/born", 2), ("/parent", 2)):
+            assert removed.ask(Op.REMOVE_WATCHES, string(path) + i32(kind))[1] == 0
+        assert events(log_in(removed)) == [(CHILDREN_CHANGED, "/parent")], "only the child watch was left"
         for client in (early, log_in(log_in(late))):
             assert (missed := events(client)) == [(CHANGED, "/changed"), (CREATED, "/born"), (CHILDREN_CHANGED, "/parent")], missed
         for path in ("/changed", "/born", "/parent/child", "/same"):
             assert owner.delete(path) == 0
         assert events(early) == events(late) == [(DELETED, "/same")]
+        assert events(removed) == []

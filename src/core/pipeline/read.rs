@@ -170,8 +170,7 @@ pub fn send_withheld(
     let mut answer = Answer { view, options, watches, asker, verdicts: Verdicts::default() };
     for WithheldWatch { path, list, seen } in withheld {
         if let Some(event) = answer.restore(&path, list, seen) {
-            let kind = if list == OneShot::Child { WatcherType::Children } else { WatcherType::Data };
-            answer.watches.remove(&path, kind, asker.watcher);
+            answer.watches.remove(&path, list.watcher_type(), asker.watcher);
             put_event_frame(out, event, &path, NO_ZXID);
         }
     }

@@ -384,6 +384,7 @@ impl WatchTable {
 
     /// Removes a watcher's watches of type `kind` at `path`. Returns false if there were none.
     pub fn remove(&mut self, path: &str, kind: WatcherType, watcher: Watcher) -> bool {
+        self.withheld.remove(path, kind, watcher);
         let Some(IndexEntry { slot, .. }) = self.paths.find(path) else { return false };
         let before = self.paths.watchers(slot).modes(watcher);
         let removed = before & kind.modes();

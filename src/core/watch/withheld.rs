@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Watcher;
+use super::{Watcher, WatcherType};
 use crate::ids::Zxid;
 
 /// Maximum memory of one watcher's withheld watches. Each login checks them all again, so this also bounds its time.
@@ -21,6 +21,16 @@ pub enum OneShot {
     Exist,
     /// The client has seen the znode's children.
     Child,
+}
+
+impl OneShot {
+    /// The type that removes such a watch.
+    pub const fn watcher_type(self) -> WatcherType {
+        match self {
+            Self::Data | Self::Exist => WatcherType::Data,
+            Self::Child => WatcherType::Children,
+        }
+    }
 }
 
 /// A one-shot watch that may have missed an event.
@@ -51,6 +61,13 @@ impl Withheld {
             watches.push(WithheldWatch { path: path.into(), list, seen });
             *held += bytes;
             self.bytes += bytes;
+        }
+    }
+
+    /// Forgets the watches of type `kind` at `path`. Their memory stays counted until the next [`Self::take`].
+    pub(super) fn remove(&mut self, path: &str, kind: WatcherType, watcher: Watcher) {
+        if let Some((watches, _)) = self.by_watcher.get_mut(&watcher) {
+            watches.retain(|watch| &*watch.path != path || watch.list.watcher_type().modes() & kind.modes() == 0);
         }
     }
 
