@@ -231,12 +231,12 @@ class Pressure:
                 fired["write"] = time.monotonic() - begin
                 for client in clients:
                     # The response arrives after all pending events, so the client then has all of them.
-                    while client.events < each:
+                    while len(client.events) < each:
                         client.ask(Op.EXISTS, path_watch("/", False))
                 fired["all"] = time.monotonic() - begin
 
             stormy = self._beside(host, port, fire)
-            events = sum(client.events for client in clients)
+            events = sum(len(client.events) for client in clients)
             for client in [*clients, writer]:
                 client.drop()
             self.tell(

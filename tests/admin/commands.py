@@ -14,7 +14,7 @@ import traceback
 
 from tests.admin import backup
 from tests.admin.oracle import HAS_BACKUP_COMMANDS, RELEASE, add_admin_ports, command, standalone, wait, wait_for_admin
-from tests.admin.web import fetch
+from tests.lib.web import fetch
 from tests.lib.client import Client
 from tests.lib.ensemble import Ensemble
 from tests.lib.frames import Op, path_watch

@@ -24,7 +24,7 @@ from urllib.parse import urlencode
 
 from tests import ROOT
 from tests.admin.browser import POLL_SECONDS, SECONDS_MAX, Browser
-from tests.admin.web import admin_keys, fetch
+from tests.lib.web import admin_keys, fetch
 from tests.clients import security
 from tests.lib import ensemble as ensembles
 from tests.lib.client import Client

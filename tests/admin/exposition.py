@@ -9,7 +9,7 @@ import re
 import struct
 from collections import defaultdict
 
-from tests.admin.web import admin_keys, fetch
+from tests.lib.web import admin_keys, fetch
 from tests.lib.servers import free_port
 
 PROVIDER = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider"

@@ -15,7 +15,7 @@ import subprocess
 import sys
 
 from tests.admin.cases import admin_address, run_cases, status, zoo_server
-from tests.admin.web import admin_keys, fetch
+from tests.lib.web import admin_keys, fetch
 from tests.faults.common import SYSTEM_ERROR, Client, Op, Skip, mounted, new_server, set_data_body, wait_for
 from tests.faults.disk_full import SMALL_SEGMENTS, Promises, fill, give_room
 from tests.guides.__main__ import isolation

@@ -22,7 +22,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.admin.exposition import PROTOBUF, TEXT, metrics_keys, parse_protobuf, parse_text, request, scrape
-from tests.admin.web import fetch
+from tests.lib.web import fetch
 from tests.lib.client import OK, Client
 from tests.lib.ensemble import Ensemble
 from tests.lib.frames import OPEN, Op, create_body, path_watch, set_data_body

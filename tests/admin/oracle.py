@@ -5,7 +5,7 @@ That is Debian's 3.8.0 until `tests/py takeover.releases --fetch 3.9.5` has run.
 
 import time
 
-from tests.admin.web import admin_keys, fetch
+from tests.lib.web import admin_keys, fetch
 from tests.lib.servers import Server
 from tests.takeover.apache import JARS, releases
 

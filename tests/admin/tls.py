@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from tests import ROOT
 from tests.admin.cases import admin_address, run_cases, status, zoo_server
-from tests.admin.web import admin_keys, fetch
+from tests.lib.web import admin_keys, fetch
 from tests.faults.common import WAIT_SECONDS_MAX, Client, Gone, new_server, wait_for
 from tests.lib.ensemble import Ensemble
 from tests.lib.frames import Op, set_watches_body

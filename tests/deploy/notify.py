@@ -15,7 +15,7 @@ import uuid
 from tests.admin import backup
 from tests.admin.cases import run_cases
 from tests.admin.health import SHORT_TICKS, blocked_recovery, frozen
-from tests.admin.web import admin_keys
+from tests.lib.web import admin_keys
 from tests.faults.common import WAIT_SECONDS_MAX, new_server, wait_for
 from tests.lib.servers import free_port
 

@@ -4,7 +4,7 @@ import glob
 import os
 import socket
 
-from tests.admin.web import admin_keys, fetch
+from tests.lib.web import admin_keys, fetch
 from tests.faults.common import SYSTEM_ERROR, Client, Skip, case, mounted, new_server, wait_for
 from tests.faults.memory import CONFIG, fill_memory, group, refuses_and_resumes
 from tests.faults.surroundings import serves_and_keeps

@@ -5,7 +5,7 @@ import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.admin.web import admin_keys, fetch
+from tests.lib.web import admin_keys, fetch
 from tests.faults.common import SYSTEM_ERROR, WAIT_SECONDS_MAX, Client, case, new_server, path_watch, wait_for
 from tests.lib.frames import Op, set_watches_body, string
 from tests.lib.servers import four_letters

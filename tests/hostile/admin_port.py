@@ -8,7 +8,7 @@ import struct
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.admin.web import admin_keys, fetch
+from tests.lib.web import admin_keys, fetch
 from tests.hostile.arena import STORES, WAIT_SECONDS_MAX, Arena, attack, check, connect, fill, wait_for
 from tests.hostile.connections import client_hello, stay, tls
 from tests.lib.frames import Op, set_watches_body

@@ -1,43 +1,40 @@
-"""A fast client session on top of frames.py. It exposes every field of the responses.
+"""The raw client of all tests: a session on top of frames.py. It exposes every field of the responses.
 
-    from client import Client, Gone, Refused
-    client = Client(host, port, timeout_ms=10_000)             # a new session; resuming an unknown one raises Refused
+    client = Client(server)                                    # or Client(host, port); a new session
+    assert client.create("/a", b"x").err == OK and client.get("/a").data == b"x"
     zxid, err, body = client.ask(Op.SET_DATA, set_data_body("/a", b"x", -1))
     client.push(Op.SYNC, string("/a")); client.push(Op.GET_DATA, path_watch("/a", False)); client.take(); client.take()
-    again = Client(host, port, **client.ticket())              # the same session on another server
+    again = Client(other, **client.ticket())                   # the same session; raises Refused if it has expired
 
 Every network failure raises Gone. The outcome of the requests in flight is then unknown.
 """
 
+import socket
 import struct
-from collections import deque
+from collections import deque, namedtuple
 
-from tests.lib.frames import (
-    CLOSED,
-    OPEN,
-    SILENT,
-    Op,
-    Socket,
-    connect_request,
-    create_body,
-    frame,
-    path_version,
-    path_watch,
-    request,
-    set_data_body,
-    string,
-)
+from tests.lib.frames import (CLOSED, OPEN, SILENT, Op, Socket, connect_request, create_body, frame, path_version, path_watch,
+                              request, set_data_body, string)
 
-OK, CONNECTION_LOSS, NO_NODE, BAD_VERSION, NODE_EXISTS = 0, -4, -101, -103, -110
+OK, SYSTEM_ERROR, CONNECTION_LOSS, NO_NODE, NO_AUTH, BAD_VERSION, NODE_EXISTS = 0, -1, -4, -101, -102, -103, -110
 SESSION_EXPIRED, SESSION_MOVED = -112, -118
-ANSWER_SECONDS_MAX = 20.0
+EVENT_XID, PING_XID = -1, -2
+SESSION_MS = 40_000         # long, because this client does not ping on its own
+ANSWER_SECONDS_MAX = 40.0
 STAT = struct.Struct(">qqqqiiiqiiq")
 STAT_NAMES = ("czxid", "mzxid", "ctime", "mtime", "version", "cversion", "aversion", "ephemeralOwner", "dataLength",
               "numChildren", "pzxid")
 
+# After an error, the fields behind `err` are empty or None.
+Response = namedtuple("Response", "zxid err body")
+CreateResult = namedtuple("CreateResult", "err path")
+SetResult = namedtuple("SetResult", "err stat")
+GetResult = namedtuple("GetResult", "err data stat")
+Event = namedtuple("Event", "type path")
+
 
 class Gone(Exception):
-    """The connection is closed, or the response timed out."""
+    """The connection is closed, or the response timed out. After the handshake, the message is CLOSED or SILENT."""
 
 
 class Refused(Exception):
@@ -49,18 +46,24 @@ class Disorder(Exception):
 
 
 class Client:
-    def __init__(self, host, port, *, timeout_ms=10_000, session=0, password=bytes(16), last_zxid=0, next_xid=1,
-                 connect_seconds=ANSWER_SECONDS_MAX, answer_seconds=ANSWER_SECONDS_MAX):
+    def __init__(self, server, port=None, *, timeout_ms=SESSION_MS, session=0, password=bytes(16), last_zxid=0, next_xid=1,
+                 connect_seconds=ANSWER_SECONDS_MAX, answer_seconds=ANSWER_SECONDS_MAX, tls=None, receive_buffer=None):
+        """`server` is a `Server`, or a host with `port`. `tls` is an `ssl.SSLContext`, and selects the secure port."""
         self.answer_seconds = answer_seconds
         self.asked_ms = timeout_ms
         # Xids continue across reconnects, as in the Java client. An Apache follower matches a commit to a waiting
         # request by session and xid, even if the commit came from another connection.
         self.next_xid = next_xid
-        self.events = 0
+        self.events = []                    # the watch events that `take` has passed
         self.waiting = deque()              # xids of the requests in flight
         self.last_zxid = last_zxid          # the newest zxid this session has seen
+        port = port or (server.secure_port if tls else server.port)
         try:
-            self.socket = Socket(host, port, timeout=connect_seconds)
+            self.socket = Socket(getattr(server, "host", server), port, timeout=connect_seconds)
+            if receive_buffer:
+                self.socket.sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, receive_buffer)
+            if tls:
+                self.socket.sock = tls.wrap_socket(self.socket.sock, server_hostname="localhost")
         except OSError as error:
             raise Gone(repr(error)) from None
         self.socket.send(frame(connect_request(last_zxid=last_zxid, timeout=timeout_ms, session=session, password=password,
@@ -75,38 +78,59 @@ class Client:
             self.socket.close()
             raise Refused(f"session 0x{session & (1 << 64) - 1:x} is refused")
 
+    def __enter__(self):
+        return self
+
+    def __exit__(self, error, *_):
+        self.drop() if error else self.end()
+
     def ticket(self):
         """Returns the arguments that resume this session on another connection."""
         return {"session": self.session, "password": self.password, "last_zxid": self.last_zxid, "timeout_ms": self.asked_ms,
                 "next_xid": self.next_xid}
 
-    def push(self, op, body=b""):
-        self.waiting.append(self.next_xid)
-        self.next_xid += 1
-        if not self.socket.send(frame(request(self.next_xid - 1, op, body))):
-            raise Gone("the server has closed the connection")
+    def encode(self, op, body=b"", xid=None):
+        """Returns the frame of a request, which counts as in flight from now on. The caller sends it."""
+        if op == Op.PING:
+            xid = PING_XID
+        elif xid is None:
+            xid = self.next_xid
+            self.next_xid += 1
+        self.waiting.append(xid)
+        return frame(request(xid, op, body))
 
-    def take(self):
-        """Returns the next response: (zxid, err, body)."""
+    def send(self, data):
+        if not self.socket.send(data):
+            raise Gone(CLOSED)
+
+    def push(self, op, body=b"", xid=None):
+        """Sends a request without waiting."""
+        self.send(self.encode(op, body, xid))
+
+    def take(self, seconds_max=None):
+        """Returns the next response."""
         while True:
-            payload = self.socket.receive(self.answer_seconds)
+            payload = self.socket.receive(seconds_max or self.answer_seconds)
             if payload in (CLOSED, SILENT):
                 raise Gone(payload)
-            xid, zxid, err = struct.unpack_from(">iqi", payload)
-            if xid == -1:
-                self.events += 1
-                continue
-            if xid == -2:
-                continue
-            if not self.waiting or xid != self.waiting[0]:
-                raise Disorder(f"session {self.session:#x}: an answer to {xid}, these wait: {list(self.waiting)[:5]}")
-            self.waiting.popleft()
-            if zxid > self.last_zxid:
-                self.last_zxid = zxid
-            return zxid, err, payload[16:]
+            if response := self.decode(payload):
+                return response
 
-    def ask(self, op, body=b""):
-        self.push(op, body)
+    def decode(self, payload):
+        """Returns the response in a frame, or None for a watch event and for the response to `ping`."""
+        xid, zxid, err = struct.unpack_from(">iqi", payload)
+        if self.waiting and xid == self.waiting[0]:
+            self.waiting.popleft()
+            self.last_zxid = max(self.last_zxid, zxid)
+            return Response(zxid, err, payload[16:])
+        if xid == EVENT_XID:
+            self.events.append(Event(struct.unpack_from(">i", payload, 16)[0], payload[28:].decode(errors="replace")))
+        elif xid != PING_XID:
+            raise Disorder(f"session {self.session:#x}: an answer to {xid}, these wait: {list(self.waiting)[:5]}")
+        return None
+
+    def ask(self, op, body=b"", xid=None):
+        self.push(op, body, xid)
         return self.take()
 
     def ask_all(self, op, bodies, window=200):
@@ -114,36 +138,31 @@ class Client:
         answers = []
         for start in range(0, len(bodies), window):
             part = bodies[start:start + window]
-            first = self.next_xid
-            self.next_xid += len(part)
-            self.waiting.extend(range(first, self.next_xid))
-            if not self.socket.send(b"".join(frame(request(first + at, op, body)) for at, body in enumerate(part))):
-                raise Gone("the server has closed the connection")
+            self.send(b"".join(self.encode(op, body) for body in part))
             answers += [self.take() for _ in part]
         return answers
 
     def ping(self):
-        self.socket.send(frame(request(-2, Op.PING)))
+        """Keeps the session alive, and ignores the outcome. `ask(Op.PING)` waits for the response."""
+        self.socket.send(frame(request(PING_XID, Op.PING)))
 
     # Common requests. They return the error instead of raising it, because the tests check it.
 
     def create(self, path, data=b"", flags=0, acls=None):
-        """(error, the path created)."""
         _, err, body = self.ask(Op.CREATE, create_body(path, data, acls or OPEN, flags))
-        return err, body[4:].decode() if err == OK else None
+        return CreateResult(err, body[4:].decode() if err == OK else None)
 
     def set(self, path, data, version=-1):
-        """(error, stat)."""
         _, err, body = self.ask(Op.SET_DATA, set_data_body(path, data, version))
-        return err, read_stat(body) if err == OK else None
+        return SetResult(err, read_stat(body) if err == OK else None)
 
     def get(self, path):
-        """(error, data, stat)."""
         _, err, body = self.ask(Op.GET_DATA, path_watch(path, False))
-        return (err, *read_data(body)) if err == OK else (err, None, None)
+        return GetResult(err, *read_data(body)) if err == OK else GetResult(err, None, None)
 
     def delete(self, path, version=-1):
-        return self.ask(Op.DELETE, path_version(path, version))[1]
+        """The error."""
+        return self.ask(Op.DELETE, path_version(path, version)).err
 
     def exists(self, path):
         """The stat, or None."""
@@ -157,7 +176,8 @@ class Client:
         return read_strings(body)[0]
 
     def sync(self, path="/"):
-        return self.ask(Op.SYNC, string(path))[1]
+        """The error."""
+        return self.ask(Op.SYNC, string(path)).err
 
     def end(self):
         """Closes the session. Returns True if the server has confirmed it."""

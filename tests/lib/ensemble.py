@@ -408,7 +408,7 @@ class Ensemble:
     def close(self, keep=False):
         """Stops all servers and removes everything that the ensemble created."""
         for member in [*self.members.values(), *self.retired]:
-            member.kill()
+            member.close()
         self.network.close()
         if not keep:
             shutil.rmtree(self.folder, ignore_errors=True)

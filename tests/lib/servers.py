@@ -1,6 +1,5 @@
 """Start and stop servers for the tests: Debian's Apache ZooKeeper ("apache") or ours ("zoo").
 
-    from servers import Server
     with Server("zoo", {"tickTime": 500}) as server:      # a free port, data under a temporary folder
         ... server.host, server.port ...
         server.kill()                                     # SIGKILL, by pid; the data stays
@@ -28,11 +27,14 @@ import shutil
 import signal
 import socket
 import subprocess
+import sys
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 from tests import ROOT
+from tests.lib.client import OK, Client
+from tests.lib.wait import WAIT_SECONDS_MAX, wait_for
 
 APACHE_CLASS_PATH = "/usr/share/java/zookeeper.jar"
 APACHE_MAIN = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
@@ -44,13 +46,13 @@ PROPERTY_ONLY = ("jute.maxbuffer", "znode.container.checkIntervalMs", "znode.con
 HTTP_KEYS = {"admin.serverPort", "metricsProvider.httpPort"}
 # Our server's startup message, as text or JSON.
 BANNER = re.compile(rb'serves as ZooKeeper|"log":.*"server started"')
-START_SECONDS_MAX = 30.0
 STOP_SECONDS_MAX = 10.0
 
 # Beyond this number the oldest claims are released, because their servers stopped long ago.
 CLAIMS_MAX = 256
 
-_running = []
+# The servers that were started and not yet closed. A failed test shows their logs.
+unclosed = []
 _claims = []
 # One long-lived thread starts all children. The kernel sends the parent-death signal when the forking thread exits, and
 # a test's own threads may exit early.
@@ -104,14 +106,21 @@ def four_letters(host, port, word, timeout=5.0):
 
 def zoo_binary():
     """Returns the path of our server's binary."""
-    return os.environ.get("ZOO_SERVER", os.path.join(ROOT, "target", "release", "zoo-server"))
+    return os.path.abspath(os.environ.get("ZOO_SERVER", os.path.join(ROOT, "target", "release", "zoo-server")))
+
+
+def launched(options, command):
+    """Returns a command that runs `command` with these options of launch.py."""
+    return [sys.executable, os.path.join(ROOT, "tests", "lib", "launch.py"), *options, "--", *command] if options else command
 
 
 class Server:
-    """One server of one kind ("apache@CLASSPATH" for another release), with its own port and folder. `config` overrides or adds zoo.cfg keys
-    (a value of None drops a default)."""
+    """One server of one kind ("apache@CLASSPATH" for another release), with its own port and folder. `config` overrides
+    or adds zoo.cfg keys (a value of None drops a default). `launch` has options for launch.py, `environment` adds
+    variables, and `binary` replaces ours. All of these may change between starts."""
 
-    def __init__(self, kind, config=None, *, folder=None, jvm_flags=None, name=None, extra_lines=()):
+    def __init__(self, kind="zoo", config=None, *, folder=None, jvm_flags=None, name=None, extra_lines=(), launch=(),
+                 environment=None, binary=None):
         kind, _, self.class_path = kind.partition("@")
         assert kind in ("apache", "zoo"), kind
         self.kind = kind
@@ -124,6 +133,7 @@ class Server:
         self.config_file = os.path.join(self.folder, "zoo.cfg")
         self.log_file = os.path.join(self.folder, "log.txt")
         self.jvm_flags = list(jvm_flags if jvm_flags is not None else JVM_FLAGS)
+        self.launch, self.environment, self.binary = list(launch), dict(environment or {}), binary
         self.process = None
         self.log_start = 0              # where the output of the running process begins in the log file
         keys = {
@@ -138,14 +148,21 @@ class Server:
             keys["zoo.shards"] = os.environ["ZOO_TEST_SHARDS"]
         keys.update(config or {})
         self.keys = {key: value for key, value in keys.items() if value is not None}
+        self.secure_port = self.keys.get("secureClientPort")
         self.extra_lines = list(extra_lines)
         self.keeps_config = False       # write zoo.cfg only once, because reconfigurations change it
 
     def __enter__(self):
-        self.start()
+        try:
+            self.start()
+        except BaseException:
+            self.close()
+            raise
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, error, *_):
+        if error:
+            print(f"--- log of {self.name} at {self.address}\n{self.log_tail()}")
         self.close()
 
     @property
@@ -157,7 +174,7 @@ class Server:
             properties = [f"-D{key}={self.keys[key]}" for key in PROPERTY_ONLY if key in self.keys]
             class_path = self.class_path or os.environ.get("ZOO_APACHE_CP", APACHE_CLASS_PATH)
             return ["java", *self.jvm_flags, *properties, "-cp", class_path, APACHE_MAIN, self.config_file]
-        return [zoo_binary(), "run", self.config_file]
+        return [self.binary or zoo_binary(), "run", self.config_file]
 
     def spawn(self):
         """Starts the process and does not wait for it to serve."""
@@ -171,27 +188,34 @@ class Server:
         with open(self.log_file, "ab") as log:
             self.log_start = log.tell()
             self.process = _spawner.submit(
-                subprocess.Popen, self.command(), stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                cwd=self.folder, start_new_session=True, preexec_fn=die_with_parent).result()
-        _running.append(self)
+                subprocess.Popen, launched(self.launch, self.command()), stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                env=os.environ | self.environment, cwd=self.folder, start_new_session=True, preexec_fn=die_with_parent).result()
+        if self not in unclosed:
+            unclosed.append(self)
 
     def start(self):
         """Starts the server and waits until it serves. Returns the elapsed seconds."""
         begin = time.monotonic()
         self.spawn()
-        self.wait_serving(START_SECONDS_MAX)
+        self.wait_serving(WAIT_SECONDS_MAX)
         return time.monotonic() - begin
 
-    def wait_serving(self, seconds_max=START_SECONDS_MAX):
-        deadline = time.monotonic() + seconds_max
-        while True:
-            if self.process.poll() is not None:
+    def wait_serving(self, seconds_max=WAIT_SECONDS_MAX):
+        def is_serving():
+            if not self.alive():
                 raise RuntimeError(f"{self.name} ended with {self.process.returncode} during startup:\n{self.log_tail()}")
-            if self.serves() and self.is_started():
-                return
-            if time.monotonic() > deadline:
-                raise RuntimeError(f"{self.name} did not serve within {seconds_max} s:\n{self.log_tail()}")
-            time.sleep(0.02)  # the polling interval of a bounded wait
+            return self.serves() and self.is_started()
+        wait_for(lambda: f"{self.name} serves:\n{self.log_tail()}", is_serving, seconds_max)
+
+    def fails_to_start(self):
+        """Starts the server and expects it to exit. Returns its exit code and output."""
+        self.spawn()
+        return self.wait_ended(), self.log(self.log_start)
+
+    def wait_ended(self):
+        """Waits until the process exits on its own, and returns its exit code."""
+        wait_for(f"{self.name} exits", lambda: not self.alive())
+        return self.stop()[0]
 
     def serves(self):
         """Returns whether the response to `srvr` (whitelisted by default) shows that the server has loaded its data."""
@@ -237,22 +261,63 @@ class Server:
             except subprocess.TimeoutExpired:
                 os.kill(process.pid, signal.SIGKILL)
                 process.wait(STOP_SECONDS_MAX)
-        if self in _running:
-            _running.remove(self)
         return process.returncode, time.monotonic() - begin
 
     def close(self):
         """Stops the process, and removes the folder if this object created it."""
         self.kill()
+        if self in unclosed:
+            unclosed.remove(self)
         if self._owns_folder:
             shutil.rmtree(self.folder, ignore_errors=True)
 
-    def log_tail(self, bytes_max=4000):
+    def log(self, start=0):
+        """The output of all runs, from this offset on."""
         try:
             with open(self.log_file, "rb") as file:
-                return file.read()[-bytes_max:].decode(errors="replace")
-        except OSError:
-            return "(no log)"
+                file.seek(start)
+                return file.read().decode(errors="replace")
+        except FileNotFoundError:
+            return ""
+
+    def log_length(self):
+        return os.path.getsize(self.log_file) if os.path.exists(self.log_file) else 0
+
+    def log_tail(self, bytes_max=4000):
+        return self.log(max(self.log_length() - bytes_max, 0))
+
+    def four_letters(self, word):
+        """The response to a four-letter command, as text."""
+        return four_letters(self.host, self.port, word.encode(), WAIT_SECONDS_MAX).decode(errors="replace")
+
+    def mntr(self):
+        """The output of `mntr` as a map from name to text."""
+        return dict(line.split("\t", 1) for line in self.four_letters("mntr").splitlines() if "\t" in line)
+
+    def connections(self):
+        """The number of client connections, without the one that asks."""
+        return int(self.mntr()["zk_num_alive_connections"]) - 1
+
+    def memory(self, key="VmRSS"):
+        """A value from /proc/PID/status, in MB."""
+        with open(f"/proc/{self.pid}/status") as file:
+            return int(next(line for line in file if line.startswith(f"{key}:")).split()[1]) / 1024
+
+    def cpu_seconds(self):
+        with open(f"/proc/{self.pid}/stat") as file:
+            fields = file.read().rsplit(")", 1)[1].split()
+        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+    def check_healthy(self):
+        """Checks that the server runs, accepts writes and has not panicked."""
+        assert self.alive(), f"{self.name} has exited"
+        with Client(self) as client:
+            path = f"/healthy-{client.session:x}"
+            assert client.create(path, b"yes").err == OK and client.get(path).data == b"yes" and client.delete(path) == OK
+        self.check_no_panic()
+
+    def check_no_panic(self):
+        assert "panicked" not in self.log()
 
 
 def die_with_parent():
@@ -262,7 +327,7 @@ def die_with_parent():
 
 
 def _close_all():
-    for server in list(_running):
+    for server in list(unclosed):
         server.close()
 
 

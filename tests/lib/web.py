@@ -17,6 +17,10 @@ def admin_keys():
     return {"admin.enableServer": "true", "admin.serverAddress": "127.0.0.1", "admin.serverPort": free_port()}
 
 
+def admin_address(server):
+    return f"{server.host}:{server.keys['admin.serverPort']}"
+
+
 class Response(NamedTuple):
     status: int
     headers: http.client.HTTPMessage

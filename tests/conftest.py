@@ -1,0 +1,205 @@
+"""What tests may need from the machine, and the fixtures that all tests share."""
+
+import collections
+import contextlib
+import functools
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from typing import Callable, NamedTuple
+
+import pytest
+
+from tests import IS_EPOLL, ROOT, TEST_ENV
+
+# pytest explains failed assertions only in the modules that it knows before they are imported.
+_modules = {".".join(path.relative_to(ROOT).with_suffix("").parts) for path in Path(ROOT, "tests").glob("*/**/*.py")}
+pytest.register_assert_rewrite(*_modules - sys.modules.keys())
+
+from tests.lib import servers
+from tests.lib.disks import mounted
+from tests.lib.ensemble import Ensemble, namespaces_permitted
+from tests.lib.servers import Server, zoo_binary
+
+# --- needs ---------------------------------------------------------------------------------------------
+
+
+class Need(NamedTuple):
+    probe: Callable         # returns a false value, or raises OSError, if the need is not met
+    advice: str
+    is_tool: bool = True    # CI installs all tools, so a missing one is a failure there
+    after: tuple = ()       # other needs that come first
+
+
+def programs(*names):
+    return lambda: all(map(shutil.which, names))
+
+
+def files(*paths):
+    return lambda: all(map(os.path.exists, paths))
+
+
+def succeeds(*command):
+    return lambda: subprocess.run(command, capture_output=True, timeout=120).returncode == 0
+
+
+def python(code):
+    return succeeds(sys.executable, "-c", code)
+
+
+def mounts(kind):
+    def probe():
+        with mounted(kind):
+            return True
+    return probe
+
+
+def has_cgroups():
+    return any(os.access(f"/sys/fs/cgroup/{file}", os.W_OK) for file in ("memory/cgroup.procs", "cgroup.subtree_control"))
+
+
+# Each name is a marker.
+NEEDS = {
+    "java": Need(programs("java"), "install default-jre-headless"),
+    "javac": Need(programs("javac"), "install default-jdk-headless"),
+    "apache": Need(files(servers.APACHE_CLASS_PATH, "/usr/share/zookeeper/bin/zkCli.sh", "/usr/share/java/slf4j-simple.jar"),
+                   "install zookeeper and libslf4j-java", after=("java",)),
+    "c_client": Need(files("/usr/lib/zookeeper/bin/cli_mt"), "install zookeeper-bin"),
+    "kazoo": Need(python("import kazoo, puresasl"), "run tests/lib/setup"),
+    "chromium": Need(programs("chromium"), "install chromium"),
+    "prometheus": Need(files(f"{TEST_ENV}/prometheus/promtool"), "run tests/lib/setup"),
+    "debhelper": Need(programs("dh", "dpkg-buildpackage"), "install debhelper and build-essential"),
+    "openssl": Need(programs("openssl"), "install openssl"),
+    "iproute2": Need(programs("ip", "nsenter", "unshare"), "install iproute2 and util-linux"),
+    "e2fsprogs": Need(programs("mkfs.ext4"), "install e2fsprogs"),
+    "btrfs_progs": Need(programs("mkfs.btrfs"), "install btrfs-progs"),
+    "systemd_analyze": Need(programs("systemd-analyze"), "install systemd"),
+    "seccomp": Need(python("import ctypes; ctypes.CDLL('libseccomp.so.2')"), "install libseccomp2"),
+    "fault_injection": Need(lambda: True, "build the server with `--features fault-injection`"),
+    "root": Need(lambda: os.geteuid() == 0, "run as root", False),
+    "mounts": Need(mounts("tmpfs"), "allow mounts", False, ("root",)),
+    "ext4": Need(mounts("ext4"), "allow loop devices", False, ("mounts", "e2fsprogs")),
+    "btrfs": Need(mounts("btrfs"), "allow loop devices, on a kernel with btrfs", False, ("mounts", "btrfs_progs")),
+    "namespaces": Need(lambda: namespaces_permitted() is None, "allow network namespaces", False, ("root", "iproute2")),
+    "cgroups": Need(has_cgroups, "make /sys/fs/cgroup writable", False, ("root",)),
+    "io_uring": Need(lambda: not IS_EPOLL and python("import ctypes; assert ctypes.CDLL(None).syscall(425, 1, bytes(120)) >= 0")(),
+                     "allow io_uring", False),
+    "two_cores": Need(lambda: len(os.sched_getaffinity(0)) >= 2, "use a machine with two cores", False),
+}
+
+
+@functools.cache
+def is_met(name):
+    try:
+        return bool(NEEDS[name].probe())
+    except OSError:
+        return False
+
+
+def require(name):
+    need = NEEDS[name]
+    for other in need.after:
+        require(other)
+    if not is_met(name):
+        reason = f"needs {name}: {need.advice}"
+        if need.is_tool and os.environ.get("CI") == "true":
+            pytest.fail(reason, pytrace=False)
+        pytest.skip(reason)
+
+
+# --- hooks ---------------------------------------------------------------------------------------------
+
+def pytest_configure(config):
+    for name, need in NEEDS.items():
+        config.addinivalue_line("markers", f"{name}: skipped unless you {need.advice}")
+    # Some tests run helper modules in processes of their own.
+    os.environ["PYTHONPATH"] = ROOT
+
+
+def pytest_sessionstart(session):
+    if not session.config.option.collectonly and not os.access(zoo_binary(), os.X_OK):
+        raise pytest.UsageError(f"there is no server at {zoo_binary()}: "
+                                "run `cargo build --release --features fault-injection`, or set ZOO_SERVER")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item):
+    for marker in item.iter_markers():
+        if marker.name in NEEDS:
+            require(marker.name)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport():
+    report = yield
+    if report.failed:
+        report.sections += [(f"log of {server.name} at {server.address}", server.log_tail()) for server in servers.unclosed]
+    return report
+
+
+def pytest_terminal_summary(terminalreporter):
+    skipped = collections.defaultdict(list)
+    for report in terminalreporter.stats.get("skipped", []):
+        skipped[report.longrepr[2].removeprefix("Skipped: ")].append(report.head_line)
+    for reason, names in sorted(skipped.items()):
+        listed = ", ".join(names if terminalreporter.verbosity > 0 or len(names) <= 3 else [*names[:3], "..."])
+        terminalreporter.write_line(f"SKIPPED {len(names)} ({reason}): {listed}", yellow=True)
+
+
+# --- fixtures ------------------------------------------------------------------------------------------
+
+@pytest.fixture
+def cleanup():
+    """An `ExitStack` that ends with the test. The fixtures below share it, so a server stops before its disk goes."""
+    with contextlib.ExitStack() as stack:
+        yield stack
+
+
+@pytest.fixture
+def new_server(cleanup):
+    """Creates servers, and does not start them. `options` go to `Server`."""
+    def new(config=None, kind="zoo", **options):
+        return cleanup.enter_context(contextlib.closing(Server(kind, config, **options)))
+    return new
+
+
+@pytest.fixture
+def start_server(new_server):
+    """Like `new_server`, but the server serves when the call returns."""
+    def start(*arguments, **options):
+        server = new_server(*arguments, **options)
+        server.start()
+        return server
+    return start
+
+
+@pytest.fixture
+def server(start_server):
+    """Our server with the default settings."""
+    return start_server()
+
+
+@pytest.fixture
+def new_ensemble(cleanup):
+    """Creates ensembles, and does not start them. `options` go to `Ensemble`."""
+    def new(kinds=("zoo",) * 3, **options):
+        ensemble = cleanup.enter_context(Ensemble(kinds, **options))
+        cleanup.callback(lambda: print("actions:", *ensemble.story, sep="\n"))
+        return ensemble
+    return new
+
+
+@pytest.fixture
+def mount(cleanup):
+    """Mounts file systems: `mount("ext4", megabytes=160)` returns a folder."""
+    return lambda *arguments, **options: cleanup.enter_context(mounted(*arguments, **options))
+
+
+@pytest.fixture(scope="module")
+def two_shards():
+    """For modules that check the order between shards. On a small machine the server has only one by default."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("ZOO_TEST_SHARDS", os.environ.get("ZOO_TEST_SHARDS", "2"))
+        yield
