@@ -215,9 +215,9 @@ def ensemble_member():
 
 
 def guide_commands(task):
-    """The commands after the paragraph of the operating guide that starts with `task`."""
-    guide = read(f"{ROOT}/src/guide/operating.md")
-    return re.search(rf"(?s)\*\*{task}.*?```console\n(.*?)```", guide)[1].replace("$ sudo ", "")
+    """The commands below the heading of the migration guide that starts with `task`."""
+    guide = read(f"{ROOT}/src/guide/migrating.md")
+    return re.search(rf"(?s)## {task}.*?```console\n(.*?)```", guide)[1].replace("$ sudo ", "")
 
 
 def beside_apache():

@@ -206,7 +206,7 @@ fn must_progress(world: &mut World, what: &str, writes: u64, is_owed: impl Fn(&W
     }
 }
 
-/// Restarts the leader while a removed server has accepted a later epoch, as the operating guide advises. Such a server
+/// Restarts the leader while a removed server has accepted a later epoch, as the ensemble guide advises. Such a server
 /// cannot follow the leader, and only a member may cause an election (seed 450553).
 fn admit_removed_servers(world: &mut World) {
     let leader = |world: &World| world.servers.iter().position(|server| server.standing() == Some(Standing::Leading));

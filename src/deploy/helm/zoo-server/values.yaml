@@ -1,4 +1,4 @@
-# The operating guide explains the chart, in the section "Kubernetes".
+# The deployment guide explains the chart, in the section "Helm chart".
 
 # The number of voters. Change it with `helm upgrade`: `kubectl scale` changes the pods, but not the voters.
 replicaCount: 3
