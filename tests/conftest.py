@@ -4,6 +4,7 @@ import collections
 import contextlib
 import functools
 import os
+import resource
 import shutil
 import subprocess
 import sys
@@ -19,7 +20,7 @@ _modules = {".".join(path.relative_to(ROOT).with_suffix("").parts) for path in P
 pytest.register_assert_rewrite(*_modules - sys.modules.keys())
 
 from tests.lib import servers
-from tests.lib.disks import mounted
+from tests.lib.disks import mounted, temporary_folder
 from tests.lib.ensemble import Ensemble, namespaces_permitted
 from tests.lib.servers import Server, zoo_binary
 
@@ -114,8 +115,12 @@ def require(name):
 def pytest_configure(config):
     for name, need in NEEDS.items():
         config.addinivalue_line("markers", f"{name}: skipped unless you {need.advice}")
+    # Some tests open thousands of connections.
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     # Some tests run helper modules in processes of their own.
     os.environ["PYTHONPATH"] = ROOT
+    if "ZOO_TEST_TMP" in os.environ:
+        os.environ["PYTEST_DEBUG_TEMPROOT"] = os.environ["ZOO_TEST_TMP"]  # the parent of `tmp_path`
 
 
 def pytest_sessionstart(session):
@@ -189,6 +194,12 @@ def new_ensemble(cleanup):
         cleanup.callback(lambda: print("actions:", *ensemble.story, sep="\n"))
         return ensemble
     return new
+
+
+@pytest.fixture
+def temp_folder(cleanup):
+    """Unlike `tmp_path`, it is always removed, and other users can be given access to it."""
+    return cleanup.enter_context(temporary_folder())
 
 
 @pytest.fixture

@@ -19,7 +19,6 @@ from tests.lib.client import NODE_EXISTS, OK, Client
 from tests.lib.frames import Op, frame, path_watch, request, set_data_body
 
 PAUSE_SECONDS = 0.004
-SESSION_MS = 40_000
 SAMPLE = struct.Struct(">Bdd")      # the index of the kind, when the request was sent, how long it took
 LOST, WAITING = float("inf"), -1.0  # special values for the latency
 
@@ -77,7 +76,7 @@ class Line:
 
 def connect(host, port, path, cores):
     """The lines, in the order of `arena.KINDS`."""
-    clients = [Client(host, port, timeout_ms=SESSION_MS) for _ in range(3)]
+    clients = [Client(host, port) for _ in range(3)]
     err, _ = clients[0].create(path, b"0")
     assert err in (OK, NODE_EXISTS), f"{path} could not be created: {err}"
     clients[1].sync(path)

@@ -187,9 +187,8 @@ class Server:
                 file.writelines(f"{line}\n" for line in self.extra_lines)
         with open(self.log_file, "ab") as log:
             self.log_start = log.tell()
-            self.process = _spawner.submit(
-                subprocess.Popen, launched(self.launch, self.command()), stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                env=os.environ | self.environment, cwd=self.folder, start_new_session=True, preexec_fn=die_with_parent).result()
+            self.process = spawn_child(launched(self.launch, self.command()), stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                                       env=os.environ | self.environment, cwd=self.folder, start_new_session=True)
         if self not in unclosed:
             unclosed.append(self)
 
@@ -210,7 +209,9 @@ class Server:
     def fails_to_start(self):
         """Starts the server and expects it to exit. Returns its exit code and output."""
         self.spawn()
-        return self.wait_ended(), self.log(self.log_start)
+        code, output = self.wait_ended(), self.log(self.log_start)
+        assert "panicked" not in output
+        return code, output
 
     def wait_ended(self):
         """Waits until the process exits on its own, and returns its exit code."""
@@ -324,6 +325,11 @@ def die_with_parent():
     """For `preexec_fn`: the child dies when the thread that forked it exits."""
     PR_SET_PDEATHSIG = 1
     ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+
+
+def spawn_child(command, **options):
+    """Like `subprocess.Popen`, but the child dies with this process."""
+    return _spawner.submit(subprocess.Popen, command, preexec_fn=die_with_parent, **options).result()
 
 
 def _close_all():

@@ -9,20 +9,10 @@ import struct
 import threading
 import time
 
-from tests.hostile.arena import OK, Members, attack, check, connect
-from tests.lib.frames import (
-    SILENT,
-    Op,
-    Reader,
-    Short,
-    Socket,
-    buffer,
-    i32,
-    i64,
-    set_data_body,
-    string,
-    vector,
-)
+import pytest
+
+from tests.lib.client import OK, Client
+from tests.lib.frames import SILENT, Op, Reader, Short, Socket, buffer, i32, i64, set_data_body, string, vector
 
 PROPOSAL, ACK, PING, NEWLEADER, FOLLOWERINFO, UPTODATE, SNAP, OBSERVERINFO, ACKEPOCH = 2, 3, 5, 10, 11, 12, 15, 16, 18
 PROTOCOL = 0x10000
@@ -51,9 +41,9 @@ def hello(server, address=b"127.0.0.1:1"):
 class Learner:
     """Poses as a learner, and follows the protocol as far as the leader allows."""
 
-    def __init__(self, arena, server=UNNAMED, kind=OBSERVERINFO, epoch=0):
-        _, port, _ = arena.ensemble.network.ports[arena.leader.identity]
-        self.socket = Socket(arena.leader.host, port)
+    def __init__(self, members, server=UNNAMED, kind=OBSERVERINFO, epoch=0):
+        _, port, _ = members.ensemble.network.ports[members.leader.identity]
+        self.socket = Socket(members.leader.host, port)
         self.pending = b""
         self.socket.send(packet(kind, epoch << 32, learner_info(server)))
 
@@ -102,14 +92,13 @@ class Learner:
         self.socket.close()
 
 
-@attack(Members)
-def unknown_servers_that_do_not_read(arena):
+def test_unknown_servers_that_do_not_read(members):
     """20 unknown servers request the tree and do not read while 50 MB are written: the leader does not keep 20 copies."""
-    client = connect(arena.leader)
+    client = Client(members.leader)
     client.create("/written")
 
     def strike():
-        learners = [Learner(arena, UNNAMED + number) for number in range(20)]
+        learners = [Learner(members, UNNAMED + number) for number in range(20)]
         for learner in learners:
             learner.read()  # LEADERINFO
             learner.socket.send(packet(ACKEPOCH, 0, i32(-1)))
@@ -117,19 +106,18 @@ def unknown_servers_that_do_not_read(arena):
             client.set("/written", bytes(900_000))
         for learner in learners:
             learner.close()
-    arena.check_memory(strike, 54, server=arena.leader)
+    members.check_memory(strike, 54, server=members.leader)
 
 
-@attack(Members)
-def acknowledgements_of_a_stranger(arena):
+def test_acknowledgements_of_a_stranger(members):
     """With both followers stopped a stranger acknowledges every proposal: no write is confirmed without a quorum of members."""
-    client = connect(arena.leader)
+    client = Client(members.leader)
     client.create("/quorum")
-    strangers = [Learner(arena, server, FOLLOWERINFO) for server in (UNNAMED, UNNAMED + 1)]
-    check(all(stranger.join() for stranger in strangers), "the leader has rejected an unknown server")
-    followers = [follower.identity for follower in arena.followers]
-    with arena.without_victims():
-        arena.ensemble.pause(*followers)
+    strangers = [Learner(members, server, FOLLOWERINFO) for server in (UNNAMED, UNNAMED + 1)]
+    assert all(stranger.join() for stranger in strangers), "the leader has rejected an unknown server"
+    followers = [follower.identity for follower in members.followers]
+    with members.without_victims():
+        members.ensemble.pause(*followers)
         try:
             client.push(Op.SET_DATA, set_data_body("/quorum", b"x", -1))
             for stranger in strangers:
@@ -139,11 +127,11 @@ def acknowledgements_of_a_stranger(arena):
                     stranger.socket.send(packet(ACK, zxid + ahead))
             answer = client.socket.receive(PATIENCE)
         finally:
-            arena.ensemble.resume(*followers)
-        check(answer is SILENT, f"a write was answered while no other member could acknowledge it: {answer!r}")
+            members.ensemble.resume(*followers)
+        assert answer is SILENT, f"a write was answered while no other member could acknowledge it: {answer!r}"
         for stranger in strangers:
             stranger.close()
-        check(client.take()[1] == OK, "the write was not done when the followers were back")
+        assert client.take().err == OK, "the write was not done when the followers were back"
 
 
 @contextlib.contextmanager
@@ -164,20 +152,20 @@ def repeated(action):
         thread.join(20.0)
 
 
-@attack(Members)
-def epochs_of_a_stranger(arena):
+@pytest.mark.quiet
+def test_epochs_of_a_stranger(members):
     """Learners promise the highest possible epochs, before and after a leader has a quorum: members keep a low epoch."""
     epochs = (0x7ffffffe, 0x7ffffffd, 0x10000000)
-    ensemble = arena.ensemble
+    ensemble = members.ensemble
 
     def strike():
         for server in (UNNAMED, -1):
             for epoch in (*epochs, 1000, 2):
-                learner = Learner(arena, server, FOLLOWERINFO, epoch)
+                learner = Learner(members, server, FOLLOWERINFO, epoch)
                 learner.join()
                 learner.close()
-    arena.check_latency(strike, rounds=1)
-    check(ensemble.wait_settled() == arena.leader.identity, "another server leads")
+    members.check_latency(strike, rounds=1)
+    assert ensemble.wait_settled() == members.leader.identity, "another server leads"
 
     def promise():
         """Sends the promise, with the members' ids, to every server that may become leader."""
@@ -189,15 +177,15 @@ def epochs_of_a_stranger(arena):
                 with contextlib.suppress(OSError):
                     talker.sock.recv(100)
                 talker.close()
-    arena.is_spent = True       # another server may lead now
-    with arena.without_victims():
+    members.may_elect = True
+    with members.without_victims():
         with repeated(promise):
-            ensemble.kill(arena.leader.identity)
-            ensemble.wait_leader(but=[arena.leader.identity])
-            ensemble.spawn([arena.leader.identity])
+            ensemble.kill(members.leader.identity)
+            ensemble.wait_leader(but=[members.leader.identity])
+            ensemble.spawn([members.leader.identity])
         leader = ensemble.wait_settled(seconds_max=20.0)
         epoch = int(ensemble[leader].ask("srvr").split("Zxid: 0x")[1].split()[0], 16) >> 32
-        check(epoch < 1 << 20, f"a stranger has raised the epoch to {epoch:#x}; there is none after {1 << 31:#x}")
+        assert epoch < 1 << 20, f"a stranger has raised the epoch to {epoch:#x}; there is none after {1 << 31:#x}"
 
 
 @contextlib.contextmanager
@@ -238,12 +226,12 @@ def held(places, count):
             thread.join(20.0)
 
 
-@attack(Members)
-def silence_at_the_ports_of_members(arena):
+@pytest.mark.quiet
+def test_silence_at_the_ports_of_members(members):
     """600 silent connections to the leader's quorum port and to each election port do not keep out a follower that restarts."""
-    ensemble, follower = arena.ensemble, arena.followers[1].identity
+    ensemble, follower = members.ensemble, members.followers[1].identity
     ports = ensemble.network.ports
-    places = [("127.0.0.1", ports[arena.leader.identity][1])] + [("127.0.0.1", election) for _, _, election in ports.values()]
+    places = [("127.0.0.1", ports[members.leader.identity][1])] + [("127.0.0.1", election) for _, _, election in ports.values()]
 
     def start():
         begin = time.monotonic()
@@ -254,11 +242,11 @@ def silence_at_the_ports_of_members(arena):
     ensemble.kill(follower)
     with held(places, 600):
         during = start()
-    check(during < 2 * without + 1.0, f"the follower was back after {during:.1f} s, without the attack after {without:.1f} s")
+    assert during < 2 * without + 1.0, f"the follower was back after {during:.1f} s, without the attack after {without:.1f} s"
 
 
-@attack(Members)
-def garbage_at_the_ports_of_members(arena):
+@pytest.mark.quiet
+def test_garbage_at_the_ports_of_members(members):
     """Garbage, truncated, doubled and replayed packets and votes at both ports of all members: the leader stays, nobody waits."""
     greeting = packet(FOLLOWERINFO, 0, learner_info(UNNAMED))
     vote = notification(0, UNNAMED, 1 << 60, 1 << 40, 1 << 30)
@@ -266,7 +254,7 @@ def garbage_at_the_ports_of_members(arena):
                  i32(FOLLOWERINFO) + i64(0) + i32(1 << 30), i32(FOLLOWERINFO) + i64(0) + i32(-2), packet(99, 0),
                  packet(FOLLOWERINFO, -1, b""),
                  packet(FOLLOWERINFO, 0, learner_info(UNNAMED), [("a", "b")] * 1000), greeting + packet(ACKEPOCH, -1, b"") * 10,
-                 greeting[:-4] + i32((1 << 31) - 1), packet(FOLLOWERINFO, 0, learner_info(arena.leader.identity)),
+                 greeting[:-4] + i32((1 << 31) - 1), packet(FOLLOWERINFO, 0, learner_info(members.leader.identity)),
                  b"GET / HTTP/1.0\r\n\r\n"]
     to_election = [b"", bytes(1000), b"\xff" * 1000, hello(UNNAMED)[:12], hello(UNNAMED) + i32(len(vote)) + vote, hello(UNNAMED) + i32(-1),
                    hello(UNNAMED) + i32(1 << 30) + bytes(1000), hello(UNNAMED) + (i32(len(vote)) + vote) * 1000,
@@ -275,24 +263,24 @@ def garbage_at_the_ports_of_members(arena):
                    hello(UNNAMED) + buffer(notification(2, UNNAMED, -1, -1, -1, b"server.1=x\n" * 1000)), i64(-65535) + hello(UNNAMED)[8:]]
 
     def strike():
-        for _, quorum, election in arena.ensemble.network.ports.values():
+        for _, quorum, election in members.ensemble.network.ports.values():
             for port, said in ((quorum, to_quorum), (election, to_election)):
                 for one in said * 3:
                     with contextlib.suppress(OSError):
                         talker = Socket("127.0.0.1", port)
                         talker.send(one)
                         talker.close()
-    arena.check_latency(strike)
-    arena.check_memory(strike, kept_mb=48)
+    members.check_latency(strike)
+    members.check_memory(strike, kept_mb=48)
 
 
-@attack(Members)
-def votes_of_a_stranger(arena):
+@pytest.mark.quiet
+def test_votes_of_a_stranger(members):
     """Votes for other leaders arrive with the ids of all members and of strangers, in every state: the leader stays, nobody waits."""
-    identities = [UNNAMED, *arena.ensemble.ids]
+    identities = [UNNAMED, *members.ensemble.ids]
 
     def strike():
-        for _, _, election in arena.ensemble.network.ports.values():
+        for _, _, election in members.ensemble.network.ports.values():
             for sender in identities:
                 with contextlib.suppress(OSError):
                     talker = Socket("127.0.0.1", election)
@@ -300,10 +288,10 @@ def votes_of_a_stranger(arena):
                              for state in range(4) for leader in identities for clock in (1, 1 << 40)]
                     talker.send(hello(sender) + b"".join(map(buffer, votes)))
                     talker.close()
-    arena.check_latency(strike)
-    check(arena.ensemble.wait_settled() == arena.leader.identity, "another server leads")
-    with arena.without_victims():
-        follower = arena.followers[1].identity
-        arena.ensemble.kill(follower)
-        leader = arena.ensemble.start([follower], seconds_max=20.0)
-        check(leader == arena.leader.identity, "another server leads after a follower's restart")
+    members.check_latency(strike)
+    assert members.ensemble.wait_settled() == members.leader.identity, "another server leads"
+    with members.without_victims():
+        follower = members.followers[1].identity
+        members.ensemble.kill(follower)
+        leader = members.ensemble.start([follower], seconds_max=20.0)
+        assert leader == members.leader.identity, "another server leads after a follower's restart"

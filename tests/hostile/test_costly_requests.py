@@ -7,30 +7,12 @@ import signal
 import string as letters
 import time
 
-from tests.hostile.arena import OK, Members, Standalone, attack, check, connect, fill, memory
-from tests.lib.client import Gone
-from tests.lib.frames import (
-    ALL,
-    OPEN,
-    READ,
-    WRITE,
-    Op,
-    acl,
-    auth_body,
-    create_body,
-    frame,
-    i32,
-    i64,
-    multi_body,
-    path_version,
-    path_watch,
-    request,
-    set_acl_body,
-    set_data_body,
-    set_watches_body,
-    string,
-    vector,
-)
+import pytest
+
+from tests.hostile.arena import fill
+from tests.lib.client import OK, Client, Gone
+from tests.lib.frames import (ALL, OPEN, READ, WRITE, Op, acl, auth_body, create_body, frame, i32, i64, multi_body, path_version,
+                              path_watch, request, set_acl_body, set_data_body, set_watches_body, string, vector)
 
 MAX = 0xf_ffff              # jute.maxbuffer
 BIG = MAX - 2_000           # what fits into a request beside its other fields
@@ -46,6 +28,14 @@ def may_refuse(action):
         return action()
     except Gone:
         return None
+
+
+def ask_together(clients, op, body, times=1):
+    """Each client sends the request this many times before any of them reads."""
+    for client in clients * times:
+        client.push(op, body)
+    for client in clients * times:
+        assert client.take().err == OK, f"operation {op} failed"
 
 
 # --- quotas --------------------------------------------------------------------------------------------
@@ -74,30 +64,21 @@ def set_up_quota(client, parent):
     return quota
 
 
-def quota_text(arena, kind):
+@pytest.mark.parametrize("kind", ["stats", "limits"])
+@pytest.mark.quiet
+def test_quota_text(arena, kind):
+    """A quota's statistics or limits hold 900 KB of text, digits, signs or separators: writes below it delay no one."""
     client = arena.client()
     quota = set_up_quota(client, f"/{kind}")
-    for name, text in QUOTA_TEXTS.items():
+    for text in QUOTA_TEXTS.values():
         may_refuse(lambda: client.set(f"{quota}/zookeeper_{kind}", text.encode()[:BIG]))
         client = arena.client()
         arena.check_latency(repeat(lambda: client.set(f"/{kind}/child", b"x"), 5), rounds=1)
     client.delete(f"{quota}/zookeeper_{kind}")
 
 
-@attack(Standalone)
-def quota_statistics(arena):
-    """A quota's statistics hold 900 KB of text, digits, signs or separators: writes below it delay no one."""
-    quota_text(arena, "stats")
-
-
-@attack(Standalone)
-def quota_limits(arena):
-    """The same as a quota's limits."""
-    quota_text(arena, "limits")
-
-
-@attack(Standalone)
-def quota_text_at_restart(arena):
+@pytest.mark.quiet
+def test_quota_text_at_restart(arena):
     """After 20 writes below a quota with such a text the server starts as fast as after 20 others."""
     client = arena.client()
     quota = set_up_quota(client, "/restarted")
@@ -111,11 +92,11 @@ def quota_text_at_restart(arena):
             server.kill()
             seconds.append(server.start())
             client = arena.client()
-    check(seconds[1] <= 2 * seconds[0] + 0.5, f"the restart took {seconds[1]:.2f} s, without the attack {seconds[0]:.2f} s")
+    assert seconds[1] <= 2 * seconds[0] + 0.5, f"the restart took {seconds[1]:.2f} s, without the attack {seconds[0]:.2f} s"
 
 
-@attack(Standalone)
-def quota_above_many_znodes(arena):
+@pytest.mark.quiet
+def test_quota_above_many_znodes(arena):
     """Quotas above 100,000 znodes are created and deleted, also 200 times in one multi: counting them delays no one."""
     client = arena.client()
     fill(client, "/many", 100_000)
@@ -134,8 +115,8 @@ def quota_above_many_znodes(arena):
     arena.check_latency(lambda: client.ask(Op.MULTI, again), rounds=2)
 
 
-@attack(Standalone)
-def quotas_on_deep_subtrees_in_turn(arena):
+@pytest.mark.quiet
+def test_quotas_on_deep_subtrees_in_turn(arena):
     """One multi sets and removes quotas on two subtrees with paths of 64 KB, 20 times in turn: neither is counted again."""
     client, operations = arena.client(), []
     for top in ("/deep-a", "/deep-b"):
@@ -144,11 +125,11 @@ def quotas_on_deep_subtrees_in_turn(arena):
         client.ask_all(Op.CREATE, [create_body(f"{levels[-1]}/{n}", b"", OPEN, 0) for n in range(260)])
         statistics = f"/zookeeper/quota{top}/zookeeper_stats"
         operations += [(Op.CREATE, create_body(statistics, b"", OPEN, 0)), (Op.DELETE, path_version(statistics, -1))]
-    arena.check_latency(lambda: check(client.ask(Op.MULTI, multi_body(operations * 20))[1] == OK, "the multi failed"))
+    arena.check_latency(lambda: ask_together([client], Op.MULTI, multi_body(operations * 20)))
 
 
-@attack(Standalone)
-def nested_quotas_from_the_bottom(arena):
+@pytest.mark.quiet
+def test_nested_quotas_from_the_bottom(arena):
     """One multi sets quotas on 200 nested znodes above 20,000 others, the deepest first: these are counted once."""
     client = arena.client()
     levels = ["/n" * depth for depth in range(1, 201)]
@@ -156,8 +137,8 @@ def nested_quotas_from_the_bottom(arena):
     fill(client, levels[-1], 20_000)
     creates = [(Op.CREATE, create_body(f"/zookeeper/quota{path}/zookeeper_stats", b"", OPEN, 0)) for path in reversed(levels)]
     arena.check_latency(lambda: client.ask(Op.MULTI, multi_body(creates)), rounds=1)
-    usage = client.get("/zookeeper/quota/n/zookeeper_stats")[1]
-    check(usage == b"count=20200,bytes=0", f"the usage is {usage}")
+    usage = client.get("/zookeeper/quota/n/zookeeper_stats").data
+    assert usage == b"count=20200,bytes=0", f"the usage is {usage}"
 
 
 # --- identities and access control lists ---------------------------------------------------------------
@@ -167,7 +148,7 @@ AUTH_ENTRY = (ALL, "auth", "")
 
 def prove(client, user):
     """Adds the identity `user`; False if the server refuses it."""
-    return client.ask(Op.AUTH, auth_body("digest", user + b":p"))[1] == OK
+    return client.ask(Op.AUTH, auth_body("digest", user + b":p")).err == OK
 
 
 def auth_entries(count):
@@ -197,20 +178,20 @@ def auth_expansion(arena, users, entries):
     arena.check_latency(strike, rounds=2)
 
 
-@attack(Standalone)
-def auth_entries_of_long_identities(arena):
+@pytest.mark.quiet
+def test_auth_entries_of_long_identities(arena):
     """500 `auth` entries for an identity of 900 KB: the list is rejected before 450 MB are copied."""
     auth_expansion(arena, [b"u" * 900_000], 500)
 
 
-@attack(Standalone)
-def auth_entries_of_many_identities(arena):
+@pytest.mark.quiet
+def test_auth_entries_of_many_identities(arena):
     """10,000 `auth` entries for 100 identities: the list is rejected before it expands to a million entries."""
     auth_expansion(arena, [b"%d" % n for n in range(100)], 10_000)
 
 
-@attack(Standalone)
-def long_list_in_each_operation(arena):
+@pytest.mark.quiet
+def test_long_list_in_each_operation(arena):
     """A list of 40,000 entries is set, and multis and multiReads have 10,000 operations on its znode: it is not searched each time."""
     client = arena.client()
     entries = [(ALL, "ip", f"10.{n >> 16}.{n >> 8 & 255}.{n & 255}") for n in range(39_990)]
@@ -226,67 +207,67 @@ def long_list_in_each_operation(arena):
 
 def use_a_thousand_credentials(server):
     """Uses many credentials, like a gateway that acts for its users."""
-    client, other = connect(server), connect(server)
+    client, other = Client(server), Client(server)
     for number in range(1000):
-        check(prove(client, b"user%d" % number), f"credential {number + 1} was refused")
+        assert prove(client, b"user%d" % number), f"credential {number + 1} was refused"
     err, _ = client.create("/thousand", acls=[AUTH_ENTRY])
-    check(err == OK, f"an entry `auth` for 1,000 identities was answered with {err}")
+    assert err == OK, f"an entry `auth` for 1,000 identities was answered with {err}"
     other.sync("/thousand")
-    check(other.get("/thousand")[0] != OK, "the list lets others in")
-    check(prove(other, b"user999") and other.get("/thousand")[0] == OK, "the list does not let the last identity in")
+    assert other.get("/thousand").err != OK, "the list lets others in"
+    assert prove(other, b"user999") and other.get("/thousand").err == OK, "the list does not let the last identity in"
     client.delete("/thousand")
     client.end()
     other.end()
 
 
-@attack(Standalone)
-def credentials_without_end(arena):
+@pytest.mark.quiet
+def test_credentials_without_end(arena):
     """A connection may add and use 1,000 credentials. Megabytes of them may be rejected, and their memory is bounded."""
     use_a_thousand_credentials(arena.server)
-    before = memory(arena.server, "VmRSS")
+    before = arena.server.memory()
 
     def strike():
         greedy = [arena.client() for _ in range(4)]
         for client in greedy:
             may_refuse(lambda: [prove(client, b"%d" % n + b"u" * 900_000) for n in range(40)])
-        check(memory(arena.server, "VmRSS") - before < 100, "160 identities of 900 KB are kept")
+        assert arena.server.memory() - before < 100, "160 identities of 900 KB are kept"
         for client in greedy:
             client.drop()
     arena.check_latency(strike, rounds=2)
 
 
-@attack(Members)
-def identities_through_a_follower(arena):
+@pytest.mark.quiet
+def test_identities_through_a_follower(members):
     """A client of a follower writes with 2 MB of identities: the leader does not close the follower's connection. 1,000 short ones work."""
-    follower = arena.followers[0]
+    follower = members.followers[0]
 
     def strike():
         for users in ([b"%d" % n + b"u" * 600_000 for n in range(3)], [b"%d" % n + b"u" * 9_000 for n in range(120)]):
-            client = connect(follower)
+            client = Client(follower)
             may_refuse(lambda: [prove(client, user) for user in users])
             may_refuse(lambda: client.create("/through", acls=[AUTH_ENTRY]))
             may_refuse(lambda: client.set("/through", b""))
             client.drop()
-    arena.check_latency(strike)
+    members.check_latency(strike)
     use_a_thousand_credentials(follower)
 
 
-@attack(Members)
-def auth_entries_through_a_follower(arena):
+@pytest.mark.quiet
+def test_auth_entries_through_a_follower(members):
     """A follower's client sends an ACL that expands only on the leader: no connection closes, and memory suffices."""
     def strike():
-        client = connect(arena.followers[0])
+        client = Client(members.followers[0])
         may_refuse(lambda: prove(client, b"u" * 500_000))
         may_refuse(lambda: client.ask(Op.CREATE, create_with("/expanded", auth_entries(500))))
         client.drop()
-    arena.check_memory(strike, 1, server=arena.leader)
-    arena.check_latency(strike)
+    members.check_memory(strike, 1, server=members.leader)
+    members.check_latency(strike)
 
 
 # --- watches -------------------------------------------------------------------------------------------
 
-@attack(Standalone)
-def watches_on_long_paths(arena):
+@pytest.mark.quiet
+def test_watches_on_long_paths(arena):
     """Ten clients set 300 watches of each kind on paths of 900 KB: the server does not keep 300 MB for them."""
     for op, tail in ((Op.EXISTS, b"\x01"), (Op.ADD_WATCH, i32(0)), (Op.ADD_WATCH, i32(1))):
         def strike():
@@ -294,16 +275,16 @@ def watches_on_long_paths(arena):
             for number, client in enumerate(greedy):
                 paths = (f"/{number}-{n}-" + "w" * 900_000 for n in range(30))
                 may_refuse(lambda: [client.ask(op, string(path) + tail) for path in paths])
-            kept = memory(arena.server, "VmRSS") - before
-            check(kept < 150, f"the watches of operation {op} hold {kept:.0f} MB")
+            kept = arena.server.memory() - before
+            assert kept < 150, f"the watches of operation {op} hold {kept:.0f} MB"
             for client in greedy:
                 client.drop()
-        before = memory(arena.server, "VmRSS")
+        before = arena.server.memory()
         arena.check_latency(strike, rounds=1)
 
 
-@attack(Standalone)
-def watches_set_again(arena):
+@pytest.mark.quiet
+def test_watches_set_again(arena):
     """SetWatches2 with 80,000 paths (existing, missing, old, new): proportional events and watches, and no delay."""
     client = arena.client()
     fill(client, "/watched", 1000)
@@ -320,8 +301,8 @@ def watches_set_again(arena):
         arena.check_latency(strike, rounds=1)
 
 
-@attack(Standalone)
-def watchers_of_one_znode(arena):
+@pytest.mark.quiet
+def test_watchers_of_one_znode(arena):
     """500 connections watch one znode in every way, and it changes: the events delay nobody."""
     client = arena.client()
     client.create("/popular")
@@ -342,8 +323,8 @@ def watchers_of_one_znode(arena):
         watcher.drop()
 
 
-@attack(Standalone)
-def many_events_for_many_watchers(arena):
+@pytest.mark.quiet
+def test_many_events_for_many_watchers(arena):
     """One multi of 10,000 changes has 200 persistent watchers: two million events delay nobody, and none is lost or late."""
     client = arena.client()
     client.create("/fan")
@@ -353,13 +334,12 @@ def many_events_for_many_watchers(arena):
     body = multi_body([(Op.SET_DATA, set_data_body("/fan", b"", -1))] * 10_000)
     arena.check_latency(lambda: client.ask(Op.MULTI, body))
     watchers[-1].get("/fan")
-    check(watchers[-1].events == 30_000, f"{watchers[-1].events} of 30,000 events came before the response")
+    assert len(watchers[-1].events) == 30_000, f"{len(watchers[-1].events)} of 30,000 events came before the response"
     for watcher in watchers:
         watcher.socket.close(reset=True)
 
 
-@attack(Standalone)
-def watchers_that_write_in_the_same_batch(arena):
+def test_watchers_that_write_in_the_same_batch(arena):
     """300 watchers of 100 changes with long paths have writes in the same batch: each gets every event once, and in time."""
     client, path = arena.client(), "/" + "w" * 2000
     client.create(path)
@@ -375,12 +355,12 @@ def watchers_that_write_in_the_same_batch(arena):
                 watcher.push(Op.SET_DATA, set_data_body(path if number < 99 else "/", b"", -1))
         finally:
             os.kill(arena.server.pid, signal.SIGCONT)
-        changes = [writer.take()[0] for writer in (client, *watchers[:99])]
-        for watcher, zxid in zip(watchers, changes[1:] + [watcher.take()[0] for watcher in watchers[99:]]):
+        changes = [writer.take().zxid for writer in (client, *watchers[:99])]
+        for watcher, zxid in zip(watchers, changes[1:] + [watcher.take().zxid for watcher in watchers[99:]]):
             earlier = sum(change <= zxid for change in changes)
-            check(watcher.events >= earlier, f"{watcher.events} of {earlier} events came before the response")
+            assert len(watcher.events) >= earlier, f"{len(watcher.events)} of {earlier} events came before the response"
             watcher.get(path)
-            check(watcher.events == 100, f"a watcher got {watcher.events} events instead of 100")
+            assert len(watcher.events) == 100, f"a watcher got {len(watcher.events)} events instead of 100"
             watcher.socket.close(reset=True)
 
 
@@ -396,27 +376,27 @@ def change_below_watchers(arena, top, watched, acls=lambda number: OPEN):
     for watcher, path in zip(watchers, watched):
         watcher.ask(Op.ADD_WATCH, string(path) + i32(1))
     body = multi_body([(Op.SET_DATA, set_data_body(path, b"", -1)) for path in paths])
-    arena.check_latency(lambda: check(client.ask(Op.MULTI, body)[1] == OK, "the multi failed"), rounds=2)
+    arena.check_latency(lambda: ask_together([client], Op.MULTI, body), rounds=2)
     watchers[-1].get(top)
     for watcher in watchers:
         watcher.socket.close(reset=True)
-    return watchers[-1].events
+    return len(watchers[-1].events)
 
 
-@attack(Standalone)
-def different_events_for_different_watchers(arena):
+@pytest.mark.quiet
+def test_different_events_for_different_watchers(arena):
     """One multi changes 10,000 znodes in two subtrees in turn, each with 150 recursive watchers: nobody waits, no event is late."""
     events = change_below_watchers(arena, "/turns", ["/turns/0", "/turns/1"] * 150)
-    check(events == 10_000, f"{events} of 10,000 events came before the response")
+    assert events == 10_000, f"{events} of 10,000 events came before the response"
 
 
-@attack(Standalone)
-def events_that_watchers_may_not_see(arena):
+@pytest.mark.quiet
+def test_events_that_watchers_may_not_see(arena):
     """200 recursive watchers may see one in 100 of 10,000 changes, and each has its own ACL: nobody waits for the checks."""
     def acls(number):
         return [(WRITE, "world", "anyone"), (READ, "ip", "127.0.0.0/8" if number % 100 == 0 else f"10.0.{number >> 8}.{number & 255}")]
     events = change_below_watchers(arena, "/hidden", ["/hidden"] * 200, acls)
-    check(events == 200, f"a watcher got {events} events instead of 200")
+    assert events == 200, f"a watcher got {events} events instead of 200"
 
 
 def change_watched_znodes(arena, top, watched_by):
@@ -434,34 +414,34 @@ def change_watched_znodes(arena, top, watched_by):
         # Use new connections, because this script would need seconds to read all events of the previous round.
         while watchers:
             watchers.pop().socket.close(reset=True)
-        zxid = client.ask(Op.SET_DATA, set_data_body(top, b"", -1))[0]
+        zxid = client.ask(Op.SET_DATA, set_data_body(top, b"", -1)).zxid
         for selection in selections:
             watchers.append(arena.client())
             watchers[-1].ask(Op.SET_WATCHES, i64(zxid) + i32(len(selection)) + b"".join(selection) + i32(0) + i32(0))
-    arena.check_latency(lambda: check(client.ask(Op.MULTI, body)[1] == OK, "the multi failed"), rounds=2, prepare=set_watches)
+    arena.check_latency(lambda: ask_together([client], Op.MULTI, body), rounds=2, prepare=set_watches)
     watchers[-1].get(top)
-    events, expected = watchers[-1].events, len(selections[-1])
-    check(events == expected, f"{events} of {expected} events came before the response")
+    events, expected = len(watchers[-1].events), len(selections[-1])
+    assert events == expected, f"{events} of {expected} events came before the response"
     for watcher in watchers:
         watcher.socket.close(reset=True)
 
 
-@attack(Standalone)
-def many_watches_of_the_same_watchers(arena):
+@pytest.mark.quiet
+def test_many_watches_of_the_same_watchers(arena):
     """300 clients each watch all 10,000 znodes that one multi changes: three million one-shot watches delay nobody."""
     change_watched_znodes(arena, "/same", lambda number, paths: paths)
 
 
-@attack(Standalone)
-def many_watches_of_different_watchers(arena):
+@pytest.mark.quiet
+def test_many_watches_of_different_watchers(arena):
     """One multi fires three million one-shot watches, and neighboring znodes never have the same watchers: nobody waits."""
     change_watched_znodes(arena, "/varied", lambda number, paths: [path for at, path in enumerate(paths) if at % 300 != number])
 
 
 # --- multis and paths ----------------------------------------------------------------------------------
 
-@attack(Standalone)
-def multi_that_fails_at_its_end(arena):
+@pytest.mark.quiet
+def test_multi_that_fails_at_its_end(arena):
     """40,000 changes in one multi, of which the last fails: they are undone without delay for others."""
     client = arena.client()
     client.create("/m")
@@ -473,16 +453,8 @@ def multi_that_fails_at_its_end(arena):
         arena.check_latency(lambda: client.ask(Op.MULTI, body), rounds=2)
 
 
-def ask_together(clients, op, body, times=1):
-    """Each client sends the request this many times before any of them reads."""
-    for client in clients * times:
-        client.push(op, body)
-    for client in clients * times:
-        check(client.take()[1] == OK, f"operation {op} failed")
-
-
-@attack(Standalone)
-def large_multis_of_many_clients(arena):
+@pytest.mark.quiet
+def test_large_multis_of_many_clients(arena):
     """30 clients send a multi of 12,000 changes each: others wait for one of them, not for all."""
     clients = [arena.client() for _ in range(30)]
     clients[0].create("/m")
@@ -490,8 +462,8 @@ def large_multis_of_many_clients(arena):
     arena.check_latency(lambda: ask_together(clients, Op.MULTI, body))
 
 
-@attack(Standalone)
-def multi_read_of_large_znodes(arena):
+@pytest.mark.quiet
+def test_multi_read_of_large_znodes(arena):
     """A short multiRead lists 4,000 children 3,000 times, or reads 1 MB 200 times: no delay for others."""
     client = arena.client()
     fill(client, "/listed", 4000, name="{:x}")
@@ -501,8 +473,8 @@ def multi_read_of_large_znodes(arena):
         arena.check_latency(lambda: client.ask(Op.MULTI_READ, body))
 
 
-@attack(Standalone)
-def multi_of_checks(arena):
+@pytest.mark.quiet
+def test_multi_of_checks(arena):
     """Repeated requests with 50,000 checks or reads each: no delay for others."""
     client = arena.client()
     checks = multi_body([(Op.CHECK, path_version("/", -1))] * 50_000)
@@ -512,8 +484,8 @@ def multi_of_checks(arena):
         arena.check_latency(lambda: may_refuse(lambda: client.ask(op, body)), rounds=2)
 
 
-@attack(Standalone)
-def empty_multis(arena):
+@pytest.mark.quiet
+def test_empty_multis(arena):
     """300,000 empty multis, 10,000 at a time: no delay for others."""
     client = arena.client()
     many = frame(request(7, Op.MULTI, multi_body([]))) * 10_000
@@ -526,8 +498,8 @@ def empty_multis(arena):
     arena.check_latency(strike)
 
 
-@attack(Standalone)
-def deep_paths(arena):
+@pytest.mark.quiet
+def test_deep_paths(arena):
     """Paths of 500,000 levels in every operation, and changes 2,000 levels below a recursive watch: no delay for others."""
     client = arena.client()
     deep = "/a" * 490_000
@@ -548,8 +520,8 @@ def deep_paths(arena):
     arena.check_latency(lambda: client.ask_all(Op.SET_DATA, [set_data_body(levels[-1], b"", -1)] * 500))
 
 
-@attack(Standalone)
-def watches_on_every_level(arena):
+@pytest.mark.quiet
+def test_watches_on_every_level(arena):
     """All 6,000 ancestors of a znode are watched, and one multi changes it 80 times: no event compares all their paths."""
     writer, levels = arena.client(), ["/w" * depth for depth in range(1, 6001)]
     writer.ask_all(Op.CREATE, [create_body(path, b"", OPEN, 0) for path in levels])
@@ -557,13 +529,13 @@ def watches_on_every_level(arena):
     watchers = [arena.client() for _ in range(5)]
     for number, watcher in enumerate(watchers):
         answers = watcher.ask_all(Op.ADD_WATCH, [string(path) + i32(1) for path in levels[number::len(watchers)]])
-        check(all(answer[1] == OK for answer in answers), "a watch was refused")
+        assert all(answer[1] == OK for answer in answers), "a watch was refused"
     changes = multi_body([(Op.SET_DATA, set_data_body(levels[-1], b"", -1))] * 80)
-    arena.check_latency(lambda: check(writer.ask(Op.MULTI, changes)[1] == OK, "the multi failed"))
+    arena.check_latency(lambda: ask_together([writer], Op.MULTI, changes))
 
 
-@attack(Standalone)
-def children_that_nobody_reads(arena):
+@pytest.mark.quiet
+def test_children_that_nobody_reads(arena):
     """40 clients list 50,000 children with long names and do not read: no delay, and little memory, which is released."""
     client = arena.client()
     fill(client, "/huge", 50_000, name="{:0100}")
@@ -581,8 +553,8 @@ def children_that_nobody_reads(arena):
     arena.check_latency(strike, rounds=2)
 
 
-@attack(Standalone)
-def questions_about_everything(arena):
+@pytest.mark.quiet
+def test_questions_about_everything(arena):
     """getAllChildrenNumber, getEphemerals, whoAmI and reconfig at the maximum rate and size: no delay for others."""
     client = arena.client()
     fill(client, "/e", 20_000, flags=1)
@@ -597,20 +569,16 @@ def questions_about_everything(arena):
     client.end()
 
 
-class SmallTree(Standalone):
-    """A new server, for attacks that count znodes. The many znodes of these and of other attacks would change each other's cost."""
-
-
-@attack(SmallTree)
-def counts_of_many_clients(arena):
+@pytest.mark.quiet
+def test_counts_of_many_clients(arena):
     """20 clients count 20,000 descendants again and again: others wait for one count, not for one of each client."""
     clients = [arena.client() for _ in range(20)]
     fill(clients[0], "/counted", 20_000)
     arena.check_latency(lambda: ask_together(clients, Op.GET_ALL_CHILDREN_NUMBER, string("/counted"), 3))
 
 
-@attack(SmallTree)
-def quotas_and_counts_of_a_large_tree(arena):
+@pytest.mark.quiet
+def test_quotas_and_counts_of_a_large_tree(arena):
     """One multi sets quotas on 100 subtrees of 4,500 znodes, and all 450,000 are counted: nobody waits for that."""
     client = arena.client()
     tops = [f"/w/{number:02}" for number in range(100)]
@@ -620,7 +588,7 @@ def quotas_and_counts_of_a_large_tree(arena):
     client.ask_all(Op.MULTI, [creates.replace(b"/w/??", top.encode()) for top in tops], window=4)
     statistics = [f"/zookeeper/quota{top}/zookeeper_stats" for top in tops]
     body = multi_body([(Op.CREATE, create_body(path, b"", OPEN, 0)) for path in statistics])
-    arena.check_latency(lambda: check(client.ask(Op.MULTI, body)[1] == OK, "the multi failed"), rounds=1)
-    usage = client.get(statistics[-1])[1]
-    check(usage == b"count=4501,bytes=0", f"the usage is {usage}")
+    arena.check_latency(lambda: ask_together([client], Op.MULTI, body), rounds=1)
+    usage = client.get(statistics[-1]).data
+    assert usage == b"count=4501,bytes=0", f"the usage is {usage}"
     arena.check_latency(lambda: client.ask_all(Op.GET_ALL_CHILDREN_NUMBER, [string("/w")] * 3), rounds=1)

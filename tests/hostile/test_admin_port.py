@@ -2,17 +2,19 @@
 
 import contextlib
 import os
-import resource
 import socket
 import struct
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.lib.web import admin_keys, fetch
-from tests.hostile.arena import STORES, WAIT_SECONDS_MAX, Arena, attack, check, connect, fill, wait_for
-from tests.hostile.connections import client_hello, stay, tls
+import pytest
+
+from tests.hostile.arena import Standalone, client_hello, fill, stay, tls
+from tests.lib.client import Client
 from tests.lib.frames import Op, set_watches_body
-from tests.lib.servers import Server
+from tests.lib.tls import PASSWORD, store
+from tests.lib.wait import WAIT_SECONDS_MAX, wait_for
+from tests.lib.web import admin_keys, fetch
 
 # Kubernetes' default timeout. A probe may take this much longer than without an attack.
 PROBE_DELAY_MAX = 1.0
@@ -22,22 +24,16 @@ EPHEMERAL = 1
 PATHS = ("/health/live", "/health/ready", "/metrics", "/commands/monitor", "/commands/stats", "/console/api/overview", "/")
 
 
-class AdminPort(Arena):
-    """One server with one shard, whose admin port accepts HTTP and HTTPS."""
+class AdminPort(Standalone):
+    """The server's admin port accepts HTTP and HTTPS."""
 
-    def __init__(self):
-        resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-        self.server = Server("zoo", admin_keys() | {
-            "maxClientCnxns": 0, "zoo.shards": 1, "preAllocSize": 4096, "admin.portUnification": "true",
-            "ssl.quorum.keyStore.location": os.path.join(STORES, "server_keytool.jks"), "ssl.quorum.keyStore.password": "apassword",
-        })
-        self.server.start()
-        self.address = (self.server.host, self.server.keys["admin.serverPort"])
-        super().__init__([self.server], [self.server])
+    def keys(self):
+        return admin_keys() | {"admin.portUnification": "true", "ssl.quorum.keyStore.location": store("server_keytool.jks"),
+                               "ssl.quorum.keyStore.password": PASSWORD}
 
-    def close(self):
-        super().close()
-        self.server.close()
+    @property
+    def address(self):
+        return self.server.host, self.server.keys["admin.serverPort"]
 
     @contextlib.contextmanager
     def flood(self, requests):
@@ -71,7 +67,7 @@ class AdminPort(Arena):
         times = []
         for path in PATHS[:2]:
             begin = time.monotonic() - self.http_thread_waited()
-            check(fetch(self.server, path).status == 200, f"{path} failed")
+            assert fetch(self.server, path).status == 200, f"{path} failed"
             times.append(time.monotonic() - self.http_thread_waited() - begin)
         return max(times)
 
@@ -92,8 +88,13 @@ class AdminPort(Arena):
                 first = self.probe()
                 meanwhile(sockets)
                 took = max(first, self.probe())
-            check(took <= quiet + PROBE_DELAY_MAX, f"a probe took {took * 1000:.0f} ms, without the attack {quiet * 1000:.0f} ms")
+            assert took <= quiet + PROBE_DELAY_MAX, f"a probe took {took * 1000:.0f} ms, without the attack {quiet * 1000:.0f} ms"
         self.check_memory(lambda: self.check_latency(strike, rounds=2), sent_mb)
+
+
+@pytest.fixture
+def arena(cleanup):
+    return AdminPort(cleanup)
 
 
 def send(sock, data):
@@ -109,8 +110,8 @@ def code_of(response):
     return int(response[9:12]) if response else None
 
 
-@attack(AdminPort)
-def http_slow_requests(arena):
+@pytest.mark.quiet
+def test_http_slow_requests(arena):
     """2,000 connections send nothing, or trickle a header, a body or a TLS handshake: the server keeps only a few open."""
     beginnings = [b"", b"GET /metrics HTTP/1.1\r\nX: " + b"x" * 30_000, client_hello()[:100],
                   b"POST /console/api/overview HTTP/1.1\r\nContent-Length: 1000000000\r\n\r\n"]
@@ -124,14 +125,16 @@ def http_slow_requests(arena):
     arena.check_flood(beginnings * 500, trickle)
 
 
-@attack(AdminPort)
-def http_handshakes(arena):
+@pytest.mark.quiet
+def test_http_handshakes(arena):
     """300 TLS handshakes begin at once and are never finished: HTTPS still works."""
-    arena.check_flood([client_hello()] * 300, lambda _: check(fetch(arena.server, PATHS[0], tls=tls()).status == 200, "HTTPS failed"))
+    def https(_):
+        assert fetch(arena.server, PATHS[0], tls=tls()).status == 200
+    arena.check_flood([client_hello()] * 300, https)
 
 
-@attack(AdminPort)
-def http_malformed_requests(arena):
+@pytest.mark.quiet
+def test_http_malformed_requests(arena):
     """Huge headers, wrong methods, contradictory lengths and path tricks get an error, and never a file."""
     head = b"GET /health/live HTTP/1.1\r\n"
     malformed = [head + b"X: " + b"x" * 5_000_000 + b"\r\n\r\n", head + b"X: x\r\n" * 2000 + b"\r\n", get("/" + "x" * 100_000),
@@ -144,38 +147,37 @@ def http_malformed_requests(arena):
 
     def strike():
         for request in malformed:
-            check(code_of(response := arena.exchange(request)) in (None, 400, 414, 431), f"{request[:60]} got {response[:60]}")
+            assert code_of(response := arena.exchange(request)) in (None, 400, 414, 431), f"{request[:60]} got {response[:60]}"
         for request in methods + tricks:
-            check(code_of(response := arena.exchange(request)) in (400, 403, 404, 405), f"{request} got {response[:60]}")
+            assert code_of(response := arena.exchange(request)) in (400, 403, 404, 405), f"{request} got {response[:60]}"
         response = arena.exchange(get("/commands/../../zoo.cfg"))
-        check(b"Unknown command" in response, f"a path below /commands got {response[:200]}")
+        assert b"Unknown command" in response, f"a path below /commands got {response[:200]}"
     arena.check_memory(lambda: arena.check_latency(strike, rounds=2))
 
 
-@attack(AdminPort)
-def http_pipelining(arena):
+@pytest.mark.quiet
+def test_http_pipelining(arena):
     """Connections pipeline 1,000 requests each for probes, metrics and the console, and read nothing."""
     responses = arena.exchange(get(PATHS[0], "HEAD") * (REQUESTS_MAX + 1)).count(b"HTTP/1.1 200")
-    check(responses == REQUESTS_MAX, f"one connection got {responses} responses")
+    assert responses == REQUESTS_MAX, f"one connection got {responses} responses"
     arena.check_flood([get(PATHS[1]) * 1000] * CONNECTIONS_MAX)
     arena.check_flood([get(path, method) * 1000 for path in PATHS for method in ("GET", "HEAD")] * 20)
 
 
-@attack(AdminPort)
-def http_listings_that_nobody_reads(arena):
+@pytest.mark.quiet
+def test_http_listings_that_nobody_reads(arena):
     """With 2,000 sessions, 10,000 ephemerals and 100,000 watches, 120 connections request listings and do not read them."""
-    arena.is_spent = True
     with ThreadPoolExecutor(50) as pool:  # concurrent sessions share their disk syncs
-        clients = list(pool.map(connect, [arena.server] * 2000))
+        clients = list(pool.map(Client, [arena.server] * 2000))
     fill(clients[0], "/ephemerals", 10_000, EPHEMERAL)
     for number, client in enumerate(clients[:100]):
         client.ask(Op.SET_WATCHES, set_watches_body(0, exist=[f"/watched/{number}/{path}" for path in range(1000)]))
     names = ("connections", "stats", "dump", "watches", "watches_by_path", "watch_summary")
-    check(fetch(arena.server, "/commands/watch_summary").json()["num_total_watches"] == 100_000, "the watches were not set")
+    assert fetch(arena.server, "/commands/watch_summary").json()["num_total_watches"] == 100_000, "the watches were not set"
 
     def scrape(_):
         stay()
-        check(fetch(arena.server, "/metrics").status == 200, "/metrics failed")
+        assert fetch(arena.server, "/metrics").status == 200, "/metrics failed"
     # 32 MB of unread responses, and one listing that is being formatted.
     arena.check_flood([get(f"/commands/{name}") * 100 for name in names] * 20, scrape, sent_mb=16)
     for client in clients:

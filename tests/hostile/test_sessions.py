@@ -2,21 +2,24 @@
 
 import functools
 
-from tests.hostile.arena import OK, Harm, Members, Standalone, attack, check, connect, fill, wait_for
-from tests.lib.client import Refused
+import pytest
+
+from tests.hostile.arena import fill
+from tests.lib.client import OK, Client, Gone, Refused
 from tests.lib.frames import CLOSED, SILENT, Op, Socket, connect_request, frame, i32, request, session_password, string
+from tests.lib.wait import wait_for
 
 
-@attack(Standalone)
-def end_of_a_session_with_ephemerals(arena):
+@pytest.mark.quiet
+def test_end_of_a_session_with_ephemerals(arena):
     """A session with 100,000 ephemerals is closed: nobody waits while they are deleted."""
     client = arena.client()
     fill(client, "/closed", 100_000, flags=1)
     arena.check_latency(client.end, rounds=1)
 
 
-@attack(Standalone)
-def end_of_many_sessions_with_ephemerals(arena):
+@pytest.mark.quiet
+def test_end_of_many_sessions_with_ephemerals(arena):
     """80 sessions with 1,000 ephemerals each are closed together: nobody waits while these are deleted."""
     clients = [arena.client() for _ in range(80)]
     for number, client in enumerate(clients):
@@ -25,12 +28,12 @@ def end_of_many_sessions_with_ephemerals(arena):
     def strike():
         for client in clients:
             client.push(Op.CLOSE_SESSION)
-        check(all(client.take()[1] == OK for client in clients), "a session was not closed")
+        assert all(client.take().err == OK for client in clients), "a session was not closed"
     arena.check_latency(strike, rounds=1)
 
 
-@attack(Standalone)
-def expiry_of_a_session_with_ephemerals(arena):
+@pytest.mark.quiet
+def test_expiry_of_a_session_with_ephemerals(arena):
     """A session with 50,000 ephemerals expires while clients that do not read watch them: nobody else waits."""
     client = arena.client(timeout_ms=4000)
     fill(client, "/expired", 50_000, flags=1)
@@ -44,8 +47,8 @@ def expiry_of_a_session_with_ephemerals(arena):
         watcher.socket.close(reset=True)
 
 
-@attack(Standalone)
-def sessions_come_and_go(arena):
+@pytest.mark.quiet
+def test_sessions_come_and_go(arena):
     """10,000 sessions are opened and closed, 250 at once: others are served meanwhile, and no memory is kept for them."""
     opening = frame(connect_request(timeout=10_000, read_only=False))
     closing = frame(request(1, Op.CLOSE_SESSION))
@@ -56,7 +59,7 @@ def sessions_come_and_go(arena):
             for socket in sockets:
                 socket.send(opening + closing)
             for socket in sockets:
-                check(socket.receive(20.0) not in (CLOSED, SILENT), "a session was not opened")
+                assert socket.receive(20.0) not in (CLOSED, SILENT), "a session was not opened"
             for socket in sockets:
                 socket.close()
     arena.check_memory(lambda: arena.check_latency(strike, rounds=2), kept_mb=50)
@@ -65,37 +68,35 @@ def sessions_come_and_go(arena):
 def take_over(owner, stranger, connect_anywhere):
     """`stranger` knows the id of `owner`'s session and tries to close it. Each function in `connect_anywhere` connects
     to one server."""
-    check(owner.create("/lock", flags=1)[0] == OK, "no lock")
+    assert owner.create("/lock", flags=1).err == OK, "no lock"
     for session in (owner.session, stranger.session - 1):
         for password in (session_password(session), bytes(16), b"", session_password(0)):
             for connect in connect_anywhere:
                 try:
                     thief = connect(session=session, password=password)
-                except (Refused, Harm):
+                except (Refused, Gone):
                     continue
                 thief.end()
-                check(False, "a stranger has taken over a session whose id it knew")
-    check(stranger.exists("/lock"), "the lock is gone")
-    check(owner.set("/lock", b"held")[0] == OK, "the owner is not served any more")
-    check(owner.delete("/lock") == OK, "the owner cannot give up its lock")
+                raise AssertionError("a stranger has taken over a session whose id it knew")
+    assert stranger.exists("/lock"), "the lock is gone"
+    assert owner.set("/lock", b"held").err == OK, "the owner is not served any more"
+    assert owner.delete("/lock") == OK, "the owner cannot give up its lock"
 
 
-@attack(Standalone)
-def takeover_by_the_public_algorithm(arena):
+def test_takeover_by_the_public_algorithm(arena):
     """An attacker derives a session's password from its id, as for Apache: the takeover fails, and the locks remain."""
     take_over(arena.client(), arena.client(), [arena.client])
 
 
-@attack(Members)
-def takeover_in_an_ensemble(arena):
+def test_takeover_in_an_ensemble(members):
     """The same through every member, for sessions of every member."""
-    anywhere = [functools.partial(connect, server) for server in arena.servers]
+    anywhere = [functools.partial(Client, server) for server in members.servers]
     for connect_owner in anywhere:
         take_over(connect_owner(), anywhere[0](), anywhere)
 
 
-@attack(Standalone)
-def pings_without_end(arena):
+@pytest.mark.quiet
+def test_pings_without_end(arena):
     """One client sends hundreds of thousands of pings, with and without reading the responses: no delay for others."""
     ping, ping_answer = frame(request(-2, Op.PING)), frame(bytes(16))
 

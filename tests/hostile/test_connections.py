@@ -3,19 +3,14 @@
 import contextlib
 import itertools
 import socket
-import ssl
-import time
 
-from tests.hostile.arena import Standalone, attack, check
-from tests.lib.client import Gone
+import pytest
+
+from tests.hostile.arena import client_hello, stay, tls
+from tests.lib.client import OK, Gone
 from tests.lib.frames import CLOSED, SILENT, Op, Socket, connect_request, frame, i32, i64, path_watch, request, string
 
 MAX = 0xf_ffff
-SILENT_SECONDS = 0.5        # how long an idle attacker stays connected
-
-
-def stay(seconds=SILENT_SECONDS):
-    time.sleep(seconds)
 
 
 @contextlib.contextmanager
@@ -31,8 +26,8 @@ def sockets(server, count, port=None):
 
 # --- without TLS ---------------------------------------------------------------------------------------
 
-@attack(Standalone)
-def one_byte_at_a_time(arena):
+@pytest.mark.quiet
+def test_one_byte_at_a_time(arena):
     """300 connections send a handshake and a request byte by byte: no delay for others, and little memory."""
     said = frame(connect_request(timeout=10_000)) + frame(request(1, Op.EXISTS, path_watch("/", False)))
 
@@ -44,23 +39,23 @@ def one_byte_at_a_time(arena):
     arena.check_memory(lambda: arena.check_latency(strike, rounds=1))
 
 
-@attack(Standalone)
-def announced_and_not_sent(arena):
+@pytest.mark.quiet
+def test_announced_and_not_sent(arena):
     """500 connections announce a request of 1 MB and send a few bytes of it: the server does not reserve 500 MB."""
     def strike():
         with sockets(arena.server, 500) as silent:
             for one in silent:
                 one.send(frame(connect_request(timeout=10_000)))
             for one in silent:
-                check(one.receive(20.0) not in (CLOSED, SILENT), "no session")
+                assert one.receive(20.0) not in (CLOSED, SILENT), "no session"
                 one.send(i32(MAX) + i32(1) + i32(Op.CREATE) + i32(MAX - 20))
             stay()
     arena.check_memory(strike, kept_mb=48)
     arena.check_latency(strike, rounds=2)
 
 
-@attack(Standalone)
-def announced_counts(arena):
+@pytest.mark.quiet
+def test_announced_counts(arena):
     """Negative and huge lengths of vectors and buffers, in every request: an error or a close, and no allocation."""
     prefixes = [(Op.CREATE, string("/v") + i32(0)), (Op.CREATE, string("/v")), (Op.CREATE, b""), (Op.CREATE2, string("/v") + i32(0)),
                 (Op.SET_ACL, string("/victim")), (Op.SET_DATA, string("/victim")), (Op.AUTH, i32(0)), (Op.AUTH, i32(0) + string("digest")),
@@ -75,14 +70,14 @@ def announced_counts(arena):
             try:
                 _, err, _ = client.ask(op, prefix + i32(count) + bytes(100))
                 # A negative count is an empty list for Apache, too.
-                check(err != 0 or count < 0, f"operation {op} with the count {count} was done")
+                assert err != OK or count < 0, f"operation {op} with the count {count} was done"
             except Gone as gone:
-                check(str(gone) != SILENT, f"operation {op} with the count {count} was neither answered nor was its connection closed")
+                assert str(gone) != SILENT, f"operation {op} with the count {count} was neither answered nor was its connection closed"
             client.drop()
         for count in counts:
             with sockets(arena.server, 1) as (one,):
                 one.send(frame(i32(0) + i64(0) + i32(10_000) + i64(0) + i32(count) + bytes(17)))
-                check(one.receive(20.0) != SILENT, f"a password of {count} bytes left its connection open")
+                assert one.receive(20.0) != SILENT, f"a password of {count} bytes left its connection open"
     arena.check_memory(lambda: arena.check_latency(strike, rounds=1), kept_mb=48)
 
 
@@ -97,8 +92,8 @@ def ask_unread(arena, words, connections):
     return strike
 
 
-@attack(Standalone)
-def four_letters_that_nobody_reads(arena):
+@pytest.mark.quiet
+def test_four_letters_that_nobody_reads(arena):
     """With 1,000 connections, 200 unread responses each to `cons`, `dump`, `mntr`, `stat` and `srvr` delay no one."""
     others = [arena.client() for _ in range(1000)]
     strike = ask_unread(arena, (b"cons", b"dump", b"mntr", b"stat", b"srvr"), 200)
@@ -108,8 +103,8 @@ def four_letters_that_nobody_reads(arena):
         other.drop()
 
 
-@attack(Standalone)
-def watch_lists_that_nobody_reads(arena):
+@pytest.mark.quiet
+def test_watch_lists_that_nobody_reads(arena):
     """With 50,000 watches, 20 unread responses each to `wchp` and `wchc` delay no one."""
     client = arena.client()
     for start in range(0, 50_000, 1000):
@@ -118,8 +113,8 @@ def watch_lists_that_nobody_reads(arena):
     client.drop()
 
 
-@attack(Standalone)
-def garbage_at_the_client_port(arena):
+@pytest.mark.quiet
+def test_garbage_at_the_client_port(arena):
     """1,000 connections send HTTP, TLS, zeros, ones, lengths 0 and -1, or partial commands: all are closed, no delay."""
     garbage = [b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(508), bytes(5000),
                b"\xff" * 5000,
@@ -136,23 +131,8 @@ def garbage_at_the_client_port(arena):
 
 # --- with TLS ------------------------------------------------------------------------------------------
 
-def tls():
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    return context
-
-
-def client_hello():
-    """Returns the first bytes of a handshake, and the object that continues it."""
-    incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-    session = tls().wrap_bio(incoming, outgoing)
-    with contextlib.suppress(ssl.SSLWantReadError):
-        session.do_handshake()
-    return outgoing.read()
-
-
-@attack(Standalone)
-def handshakes_at_once(arena):
+@pytest.mark.quiet
+def test_handshakes_at_once(arena):
     """500 TLS handshakes begin at once and are never finished: connected clients are served between them."""
     hello = client_hello()
 
@@ -168,8 +148,8 @@ def handshakes_at_once(arena):
     arena.check_memory(strike, kept_mb=60)
 
 
-@attack(Standalone)
-def handshakes_in_pieces(arena):
+@pytest.mark.quiet
+def test_handshakes_in_pieces(arena):
     """300 handshakes arrive byte by byte, stop in the middle or turn into garbage: no delay for others."""
     hello = client_hello()
 
@@ -183,8 +163,8 @@ def handshakes_in_pieces(arena):
     arena.check_latency(strike, rounds=2)
 
 
-@attack(Standalone)
-def broken_records_while_answers_wait(arena):
+@pytest.mark.quiet
+def test_broken_records_while_answers_wait(arena):
     """A TLS client requests 50 MB, reads nothing and sends corrupted records: only its connection is closed."""
     client = arena.client()
     client.create("/mega", bytes(1_000_000))
