@@ -1,8 +1,8 @@
-"""Measures what a Prometheus scrape every second and an open console cost. Runs only on request, for about 5 minutes.
+"""Measures what a Prometheus scrape every second and an open console cost. Takes about 5 minutes.
 
-    tests/py admin.cost                               one server, 60 rounds
-    tests/py admin.cost --servers 3 --rounds 20
-    tests/py admin.cost --at-most 1                   fails if throughput or p99 gets more than 1% worse
+    benches/monitoring                               one server, 60 rounds
+    benches/monitoring --servers 3 --rounds 20
+    benches/monitoring --at-most 1                   fails if throughput or p99 gets more than 1% worse
 
 Each round runs `zoo-server bench mix` with and without the observers, in alternating order. It runs once as fast as
 possible, and once at a fixed rate.

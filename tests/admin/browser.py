@@ -16,12 +16,10 @@ import shutil
 import signal
 import subprocess
 import tempfile
-import time
 
 from tests.lib.servers import die_with_parent
+from tests.lib.wait import WAIT_SECONDS_MAX, wait_for
 
-SECONDS_MAX = 60.0
-POLL_SECONDS = 0.03
 FLAGS = ["--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-component-update", "--disable-sync",
          "--disable-background-networking", "--disable-default-apps", "--disable-domain-reliability", "--no-proxy-server",
          "--hide-scrollbars", "--remote-debugging-pipe",
@@ -64,6 +62,8 @@ class Browser:
     def __exit__(self, *_):
         os.killpg(self._process.pid, signal.SIGKILL)
         self._process.wait()
+        os.close(self._commands)
+        os.close(self._answers)
         shutil.rmtree(self._folder, ignore_errors=True)
 
     def call(self, method, **parameters):
@@ -79,7 +79,7 @@ class Browser:
 
     def _receive(self):
         while b"\0" not in self._received:
-            assert select.select([self._answers], [], [], SECONDS_MAX)[0], "Chromium does not answer"
+            assert select.select([self._answers], [], [], WAIT_SECONDS_MAX)[0], "Chromium does not answer"
             chunk = os.read(self._answers, 1 << 20)
             assert chunk, "Chromium has exited"
             self._received += chunk
@@ -102,11 +102,7 @@ class Browser:
 
     def wait(self, expression):
         """The value of the expression as soon as it is true."""
-        deadline = time.monotonic() + SECONDS_MAX
-        while not (value := self.run(expression)):
-            assert time.monotonic() < deadline, f"never true: {expression}\n{self.text('body')}\n{self.problems}"
-            time.sleep(POLL_SECONDS)  # the polling interval of a bounded wait
-        return value
+        return wait_for(lambda: f"{expression}\n{self.text('body')}\n{self.problems}", lambda: self.run(expression))
 
     def open(self, url):
         """Loads a new document, even if only the fragment differs."""
@@ -135,8 +131,7 @@ class Browser:
 
     def click(self, selector, text=""):
         """Clicks the first element that contains the text. Repeats if the layout moved it away from the pointer."""
-        deadline = time.monotonic() + SECONDS_MAX
-        while time.monotonic() < deadline:
+        def hits():
             x, y = self.wait(f"""(() => {{
                 const node = {self._find(selector, text)};
                 if (!node) return null;
@@ -151,9 +146,8 @@ class Browser:
             }})()""")
             for kind in ("mousePressed", "mouseReleased"):
                 self.call("Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=1)
-            if self.run("window.wasHit"):
-                return
-        raise AssertionError(f"cannot click {selector} with {text!r}")
+            return self.run("window.wasHit")
+        wait_for(f"a click hits {selector} with {text!r}", hits)
 
     def press(self, *keys):
         for key in keys:

@@ -75,7 +75,7 @@ def parse_text(text):
 
 
 def parse_protobuf(data):
-    """The samples that the text format would have. tests/admin/prometheus.py checks the native buckets."""
+    """The samples that the text format would have. tests/admin/test_prometheus.py checks the native buckets."""
     metrics, at = Metrics(), 0
     while at < len(data):
         length, at = varint(data, at)

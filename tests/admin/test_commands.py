@@ -1,6 +1,4 @@
-"""Compares every admin command and alias with Apache's in every role, and tests `snapshot` and `restore`.
-
-    tests/py admin.commands [CASE...]
+"""Compares every admin command and alias with Apache's in every role.
 
 Responses must agree in status, content type, layout, keys, their order, value types and string formats. Values must be
 equal unless VARYING lists their key. `explain` has all accepted differences.
@@ -8,17 +6,14 @@ equal unless VARYING lists their key. `explain` has all accepted differences.
 
 import json
 import re
-import sys
-import time
-import traceback
 
-from tests.admin import backup
-from tests.admin.oracle import HAS_BACKUP_COMMANDS, RELEASE, add_admin_ports, command, standalone, wait, wait_for_admin
-from tests.lib.web import fetch
+import pytest
+
+from tests.admin.oracle import add_admin_ports, has_backup_commands, wait_for_admin
 from tests.lib.client import Client
-from tests.lib.ensemble import Ensemble
 from tests.lib.frames import Op, path_watch
-from tests.lib.servers import four_letters
+from tests.lib.wait import wait_for
+from tests.lib.web import command, fetch
 
 # The resets come last, so that the other commands have something to report.
 NAMES = """configuration conf config connections cons dirs dump environment env envi get_trace_mask gtmk hash
@@ -125,7 +120,7 @@ def compare(role, apache, ours):
         if role == "not serving" and name in ("monitor", "mntr") and theirs.status == 500:
             # Apache throws a NullPointerException.
             assert (mine.status, parse(mine)) == (200, {"command": name, "error": NOT_SERVING})
-        elif name in BACKUP_NAMES and (not HAS_BACKUP_COMMANDS or role == "not serving" and name.startswith("rest")):
+        elif name in BACKUP_NAMES and (not has_backup_commands() or role == "not serving" and name.startswith("rest")):
             # 3.8 lacks these commands. Here, `restore` also works without a leader.
             is_refused = role == "not serving" and name.startswith("snap")
             expected = (200, NOT_SERVING) if is_refused else (401, "Auth info is missing for the command")
@@ -144,7 +139,7 @@ def compare(role, apache, ours):
 
 def connect(server, writes=0):
     """A client with an ephemeral znode and two watches. Its last request is a read."""
-    client = Client(server.host, server.port, timeout_ms=600_000)
+    client = Client(server, timeout_ms=600_000)
     client.create("/app")
     assert client.create('/app/é "q" \\b', flags=1)[0] == 0
     for _ in range(writes):
@@ -157,15 +152,15 @@ def connect(server, writes=0):
 def compare_http(apache, ours):
     for method, path in [("GET", ""), ("GET", "/"), ("POST", ""), ("HEAD", "/ruok"), ("POST", "/nosuch"), ("OPTIONS", ""),
                          ("OPTIONS", "/ruok"), ("PUT", "/ruok"), ("DELETE", "/ruok"), ("TRACE", "/ruok"), ("GET", "//ruok")]:
-        if method == "POST" and not HAS_BACKUP_COMMANDS:
+        if method == "POST" and not has_backup_commands():
             continue
         theirs, mine = (fetch(server, "/commands" + path, method) for server in (apache, ours))
-        body = mine.body if HAS_BACKUP_COMMANDS else re.sub(rb'<a href="/commands/(snapshot|restore)".*\n<br/>\n', b"", mine.body)
+        body = mine.body if has_backup_commands() else re.sub(rb'<a href="/commands/(snapshot|restore)".*\n<br/>\n', b"", mine.body)
         assert (theirs.status, theirs.body) == (mine.status, body), (method, path, theirs, mine)
         assert theirs.headers["Content-Type"] == mine.headers["Content-Type"], (method, path)
         if method == "HEAD":
             assert theirs.headers["Content-Length"] == mine.headers["Content-Length"]
-        if method == "OPTIONS" and HAS_BACKUP_COMMANDS:
+        if method == "OPTIONS" and has_backup_commands():
             assert theirs.headers["Allow"] == mine.headers["Allow"]
     listed = re.findall(r">(\w+)</a>", fetch(ours, "/commands").body.decode())
     assert len(listed) == 28 and set(listed) <= set(NAMES)
@@ -174,84 +169,60 @@ def compare_http(apache, ours):
     assert fetch(ours, "/commandsruok").status == 404
 
 
-def standalone_server():
-    with standalone("apache", KEYS) as apache, standalone("zoo", KEYS) as ours:
-        wait_for_admin(apache)
-        compare_http(apache, ours)
-        # 128 transactions yield the first digest for `hash`.
-        clients = [connect(server, writes=130) for server in (apache, ours)]
-        assert command(ours, "icfg").json()["initial_configuration"] == open(ours.config_file).read()
-        compare("standalone", (apache, clients[0].session), (ours, clients[1].session))
-        assert command(ours, "srvr").json()["server_stats"]["packets_received"] == 0, "srst has run"
-        assert command(ours, "cons").json()["connections"][0]["packets_received"] == 0, "crst has run"
+@pytest.mark.apache
+def test_standalone_server(start_admin):
+    apache, ours = start_admin(KEYS, "apache"), start_admin(KEYS)
+    compare_http(apache, ours)
+    # 128 transactions yield the first digest for `hash`.
+    clients = [connect(server, writes=130) for server in (apache, ours)]
+    assert command(ours, "icfg").json()["initial_configuration"] == open(ours.config_file).read()
+    compare("standalone", (apache, clients[0].session), (ours, clients[1].session))
+    assert command(ours, "srvr").json()["server_stats"]["packets_received"] == 0, "srst has run"
+    assert command(ours, "cons").json()["connections"][0]["packets_received"] == 0, "crst has run"
 
 
-def ensemble_roles():
-    with Ensemble(["apache"] * 3, observers={3}, config=KEYS) as apache, Ensemble(["zoo"] * 3, observers={3}, config=KEYS) as ours:
-        both = apache, ours
+@pytest.mark.apache
+@pytest.mark.full
+def test_ensemble_roles(new_ensemble):
+    both = apache, ours = [add_admin_ports(new_ensemble([kind] * 3, observers={3}, config=KEYS)) for kind in ("apache", "zoo")]
+    for ensemble in both:
+        ensemble.spawn()
+    for ensemble in both:
+        assert ensemble.wait_settled() == 2, "the higher id wins"
+    for role, identity in ("leader", 2), ("follower", 1), ("observer", 3):
+        wait_for_admin(apache[identity])
+        clients = [connect(ensemble[identity]) for ensemble in both]
         for ensemble in both:
-            add_admin_ports(ensemble)
-            ensemble.spawn()
-        for ensemble in both:
-            assert ensemble.wait_settled() == 2, "the higher id wins"
-        for role, identity in ("leader", 2), ("follower", 1), ("observer", 3):
-            wait_for_admin(apache[identity])
-            clients = [connect(ensemble[identity]) for ensemble in both]
-            for ensemble in both:
-                zxids = lambda: {command(ensemble[number], "zabstate").json()["last_zxid"] for number in ensemble.ids}
-                wait("all members have the last write", lambda: len(zxids()) == 1)
-            compare(role, *((ensemble[identity], client.session) for ensemble, client in zip(both, clients)))
-            assert all(client.end() for client in clients)
-        requests = lambda: command(ours[2], "obsr").json()["observers"][0]["requests"]
-        assert requests() > 0 and command(ours[2], "orst").status == 200 and requests() == 0
-        for ensemble in both:
-            ensemble.kill(2)
-            wait("the follower stops serving", lambda: command(ensemble[1], "ruok").json()["error"] == NOT_SERVING)
-        compare("not serving", (apache[1], None), (ours[1], None))
+            zxids = lambda: {command(ensemble[number], "zabstate").json()["last_zxid"] for number in ensemble.ids}
+            wait_for("all members have the last write", lambda: len(zxids()) == 1)
+        compare(role, *((ensemble[identity], client.session) for ensemble, client in zip(both, clients)))
+        assert all(client.end() for client in clients)
+    requests = lambda: command(ours[2], "obsr").json()["observers"][0]["requests"]
+    assert requests() > 0 and command(ours[2], "orst").status == 200 and requests() == 0
+    for ensemble in both:
+        ensemble.kill(2)
+        wait_for("the follower stops serving", lambda: command(ensemble[1], "ruok").json()["error"] == NOT_SERVING)
+    compare("not serving", (apache[1], None), (ours[1], None))
 
 
-def secrets():
+def test_secrets(start_admin):
     lines = ["# the old password was hunter1", "zookeeper.ssl.keyStore.password = hunter2\\", "  hunter3", "hunter4", "my.key=hunter5",
              "DigestAuthenticationProvider.superDigest=super:hunter6", "ssl.trustStore.pass\\u0077ord hunter7"]
-    with standalone("zoo", {"admin.commandURL": "/x/y"}, extra_lines=lines) as server:
-        for name in "initial_configuration", "system_properties":
-            body = fetch(server, f"/x/y/{name}").body.decode()
-            assert "hunter" not in body and "superDigest" in body and server.data_folder in body, body
-        assert b'href="/x/y/ruok"' in fetch(server, "/x/y").body and command(server, "ruok").status == 404
+    server = start_admin({"admin.commandURL": "/x/y"}, extra_lines=lines)
+    for name in "initial_configuration", "system_properties":
+        body = fetch(server, f"/x/y/{name}").body.decode()
+        assert "hunter" not in body and "superDigest" in body and server.data_folder in body, body
+    assert b'href="/x/y/ruok"' in fetch(server, "/x/y").body and command(server, "ruok").status == 404
 
 
-def cross_site():
-    with standalone("zoo") as server:
-        own = f"http://{server.host}:{server.keys['admin.serverPort']}/commands"
-        for headers in [{"Sec-Fetch-Site": "cross-site"}, {"Sec-Fetch-Site": "same-site"}, {"Origin": "null"},
-                        {"Referer": "http://example.com/"}]:
-            for name in "stmk?traceMask=1", "srst", "crst", "orst", "snapshot", "restore":
-                assert command(server, name, headers=headers).status == 403, (name, headers)
-            assert command(server, "gtmk", headers=headers).json()["tracemask"] == 306
-        for mask, headers in enumerate([{}, {"Sec-Fetch-Site": "none"}, {"Sec-Fetch-Site": "same-origin"}, {"Referer": own}]):
-            assert command(server, f"stmk?traceMask={mask}", headers=headers).status == 200
-            assert four_letters(server.host, server.port, b"gtmk") == b"%d" % mask
-
-
-CASES = [standalone_server, ensemble_roles, secrets, cross_site, *backup.CASES]
-
-
-def main():
-    by_name = {case.__name__: case for case in CASES}
-    if unknown := set(sys.argv[1:]) - by_name.keys():
-        sys.exit(f"unknown cases {sorted(unknown)}; choose from {list(by_name)}")
-    print(f"the oracle is Apache ZooKeeper {RELEASE.name}")
-    failed = 0
-    for name in sys.argv[1:] or by_name:
-        begun, result = time.monotonic(), "ok"
-        try:
-            by_name[name]()
-        except Exception:
-            traceback.print_exc()
-            failed, result = failed + 1, "FAILED"
-        print(f"{name:24} {result} in {time.monotonic() - begun:.1f} s", flush=True)
-    return 1 if failed else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+def test_cross_site(start_admin):
+    server = start_admin()
+    own = f"http://{server.host}:{server.keys['admin.serverPort']}/commands"
+    for headers in [{"Sec-Fetch-Site": "cross-site"}, {"Sec-Fetch-Site": "same-site"}, {"Origin": "null"},
+                    {"Referer": "http://example.com/"}]:
+        for name in "stmk?traceMask=1", "srst", "crst", "orst", "snapshot", "restore":
+            assert command(server, name, headers=headers).status == 403, (name, headers)
+        assert command(server, "gtmk", headers=headers).json()["tracemask"] == 306
+    for mask, headers in enumerate([{}, {"Sec-Fetch-Site": "none"}, {"Sec-Fetch-Site": "same-origin"}, {"Referer": own}]):
+        assert command(server, f"stmk?traceMask={mask}", headers=headers).status == 200
+        assert server.four_letters("gtmk") == str(mask)

@@ -1,58 +1,59 @@
 """Tests the web console in headless Chromium, and its access rules with plain HTTP requests.
 
-    tests/py admin.console                  all cases
-    tests/py admin.console --case tree      only these
-
-Every case fails if the page logs an error or requests anything from another origin. Screenshots are saved in
+A test fails if the page logs an error or requests anything from another origin. Screenshots are saved in
 target/test-logs/console.
 """
 
-import argparse
-import base64
 import contextlib
-import hashlib
 import http.client
 import http.server
 import json
 import os
 import re
-import sys
 import threading
-import time
-import traceback
 from urllib.parse import urlencode
 
+import pytest
+
 from tests import ROOT
-from tests.admin.browser import POLL_SECONDS, SECONDS_MAX, Browser
-from tests.lib.web import admin_keys, fetch
-from tests.clients import security
+from tests.admin.browser import Browser
+from tests.clients.credentials import CLIENT_SUBJECT, sasl_keys
 from tests.lib import ensemble as ensembles
 from tests.lib.client import Client
-from tests.lib.ensemble import Ensemble
-from tests.lib.frames import OPEN, Op, create_body, i32, multi_body, path_watch, string
-from tests.lib.servers import Server, four_letters, free_port
+from tests.lib.frames import ADMIN, ALL, OPEN, READ, Op, create_body, digest_id, i32, multi_body, path_watch, string
+from tests.lib.servers import free_port
+from tests.lib.tls import client_context, store
+from tests.lib.wait import WAIT_SECONDS_MAX, wait_for
+from tests.lib.web import admin_keys, fetch
+
+# The tests share one browser.
+pytestmark = pytest.mark.xdist_group("console")
 
 SCREENSHOTS = os.path.join(ROOT, "target", "test-logs", "console")
 CHILDREN = 100_000
-READ, ALL, ADMIN, EPHEMERAL = 1, 31, 16, 1
+EPHEMERAL = 1
 # A slow sync on a busy machine must not change the verdict.
 KEYS = {"fsync.warningthresholdms": 600_000, "maxSessionTimeout": 600_000}
 ATTACK = '<img src=x onerror="window.attacked=1"><svg onload="window.attacked=1">'
 
 
-def digest(user, password):
-    return f"{user}:{base64.b64encode(hashlib.sha1(f'{user}:{password}'.encode()).digest()).decode()}"
+@pytest.fixture(scope="module")
+def browser():
+    with Browser() as browser:
+        yield browser
 
 
-@contextlib.contextmanager
-def standalone(keys=None):
-    with Server("zoo", {**KEYS, **admin_keys(), **(keys or {})}) as server:
+@pytest.fixture
+def start_console(start_admin):
+    def start(keys=()):
+        server = start_admin(KEYS | dict(keys))
         wait_started(server)
-        yield server
+        return server
+    return start
 
 
 def connect(server):
-    return Client(server.host, server.port, timeout_ms=600_000, answer_seconds=SECONDS_MAX)
+    return Client(server, timeout_ms=600_000)
 
 
 def create(client, path, data=b"", **options):
@@ -70,7 +71,7 @@ def tree(server, path):
 def api(server, name, fields=None, *, post=False, headers=None, source="127.0.0.1", tls=None):
     """Calls the API as the page does, from the address `source`. Returns the JSON response."""
     kind, extra = (http.client.HTTPSConnection, {"context": tls}) if tls else (http.client.HTTPConnection, {})
-    connection = kind(server.host, server.keys["admin.serverPort"], timeout=SECONDS_MAX, source_address=(source, 0), **extra)
+    connection = kind(server.host, server.keys["admin.serverPort"], timeout=WAIT_SECONDS_MAX, source_address=(source, 0), **extra)
     form = urlencode(fields or {})
     headers = {key: value for key, value in {"X-Zoo-Console": "1", **(headers or {})}.items() if value is not None}
     with contextlib.closing(connection):
@@ -88,22 +89,14 @@ def login(server, scheme, user, password, **options):
     return answer.get("code") or {"X-Zoo-Login": answer["token"]}
 
 
-def wait(what, condition):
-    deadline = time.monotonic() + SECONDS_MAX
-    while not (value := condition()):
-        assert time.monotonic() < deadline, f"never true: {what}"
-        time.sleep(POLL_SECONDS)  # the polling interval of a bounded wait
-    return value
-
-
 def wait_started(server):
     """The client port opens a moment before the console has its first sample."""
-    wait("the console has started", lambda: "state" in api(server, "overview"))
+    wait_for("the console has started", lambda: "state" in api(server, "overview"))
 
 
 def or_degraded(title, server):
     """The expected title, unless this machine's disk is so full that the console rightly reports it."""
-    disk = wait("the disk is known", lambda: api(server, "member").get("disk"))
+    disk = wait_for("the disk is known", lambda: api(server, "member").get("disk"))
     return "Degraded" if disk["free"] < min(disk["total"] // 10, 10 << 30) else title
 
 
@@ -129,9 +122,11 @@ def watched(browser, *servers, expected=r"$^"):
     assert browser.requests and not foreign, foreign
 
 
-def case_views(browser):
+@pytest.mark.chromium
+def test_views(browser, start_console):
     """The status views show what the clients did, by mouse and by keyboard, and on a narrow screen."""
-    with standalone() as server, watched(browser, server):
+    server = start_console()
+    with watched(browser, server):
         owner, other = connect(server), connect(server)
         for path in ["/app", "/app/locks", "/zookeeper/quota/app"]:
             create(owner, path)
@@ -197,9 +192,9 @@ def check_history(server, client):
 
     for batch, total in [(300, 300), (40, 340), (7, 347)]:
         if batch == 7:
-            four_letters(server.host, server.port, b"srst")
+            server.four_letters("srst")
         client.ask_all(Op.EXISTS, [path_watch("/", False)] * batch)
-        assert wait("the requests are sampled", lambda: (seen := counted()) >= total and seen) == total
+        assert wait_for("the requests are sampled", lambda: (seen := counted()) >= total and seen) == total
     newest = api(server, "overview")["points"][-1]["at"]
     assert all(point["at"] > newest for point in api(server, "overview", {"since": newest})["points"])
 
@@ -231,9 +226,11 @@ def check_frame(browser, server):
         assert controls and all(node["name"]["value"].strip() for node in controls), f"a control of {view} has no name"
 
 
-def case_tree(browser):
+@pytest.mark.chromium
+def test_tree(browser, start_console):
     """Paging through many children, the formats of data, hostile content, and a login."""
-    with standalone() as server, watched(browser, server, expected=r"status of 403 .*/api/(znode|children)"):
+    server = start_console()
+    with watched(browser, server, expected=r"status of 403 .*/api/(znode|children)"):
         client = connect(server)
         create(client, "/many")
         names = [f"/many/n{number * 7919 % CHILDREN:06}" for number in range(CHILDREN)]
@@ -243,7 +240,7 @@ def case_tree(browser):
         create(client, "/binary", bytes(range(256)))
         create(client, f"/{ATTACK}", f'{{"</pre><script>window.attacked=1</script>":{json.dumps(ATTACK)}}}'.encode(),
                acls=[*OPEN, (READ, "digest", f"{ATTACK}:x")])
-        create(client, "/secret", b"swordfish", acls=[(READ, "digest", digest("bob", "right"))])
+        create(client, "/secret", b"swordfish", acls=[(READ, "digest", digest_id("bob:right"))])
 
         browser.open(url(server, "#tree"))
         browser.click(".children a", "many")
@@ -296,10 +293,12 @@ def case_tree(browser):
         assert client.exists("/json")
 
 
-def case_editing(browser):
+@pytest.mark.chromium
+def test_editing(browser, start_console):
     """Create, set, set ACL and delete, with version checks, quotas and the audit log."""
     keys = {"admin.console.write": "true", "enforceQuota": "true", "audit.enable": "true"}
-    with standalone(keys) as server, watched(browser, server, expected=r"status of 409 .*/api/edit"):
+    server = start_console(keys)
+    with watched(browser, server, expected=r"status of 409 .*/api/edit"):
         client = connect(server)
         for path in ["/app", "/zookeeper/quota/app"]:
             create(client, path)
@@ -341,10 +340,10 @@ def case_editing(browser):
         own = {"op": "create", "path": "/own", "mode": "persistent", "data": "", "acl": f"{ALL}:auth:"}
         bob = login(server, "digest", "bob", "right")
         assert api(server, "edit", own, post=True, headers=bob) == {"created": "/own"}
-        assert api(server, "znode", {"path": "/own"}, headers=bob)["acl"][0]["id"] == digest("bob", "right")
+        assert api(server, "znode", {"path": "/own"}, headers=bob)["acl"][0]["id"] == digest_id("bob:right")
 
         for line in ["ip=127.0.0.7\toperation=setData", "user=bob,127.0.0.1\tip=127.0.0.1\toperation=create\tznode=/own"]:
-            wait(f"the audit log has {line}", lambda: line in server.log_tail(1 << 20).replace("127.0.0.1,bob", "bob,127.0.0.1"))
+            wait_for(f"the audit log has {line}", lambda: line in server.log_tail(1 << 20).replace("127.0.0.1,bob", "bob,127.0.0.1"))
 
         browser.fill("[name=path]", "/app/café")
         browser.press("Enter")
@@ -353,8 +352,8 @@ def case_editing(browser):
         browser.click("[type=submit]")
         browser.wait_gone("h2", "café")
         assert client.children("/app") == []
-        wait("the edits have closed their sessions", lambda: api(server, "overview")["state"]["server"]["sessions"] == 1)
-        wait("and their connections", lambda: api(server, "overview")["state"]["server"]["connections"] == 1)
+        wait_for("the edits have closed their sessions", lambda: api(server, "overview")["state"]["server"]["sessions"] == 1)
+        wait_for("and their connections", lambda: api(server, "overview")["state"]["server"]["connections"] == 1)
 
 
 class OtherSite(http.server.BaseHTTPRequestHandler):
@@ -368,10 +367,12 @@ class OtherSite(http.server.BaseHTTPRequestHandler):
         pass
 
 
-def case_other_sites(browser):
+@pytest.mark.chromium
+def test_other_sites(browser, start_console):
     """Another site cannot write, read or frame the console, even under a name that resolves to the server."""
     keys = {"admin.console.write": "true", "admin.console.hosts": "*.good.test"}
-    with standalone(keys) as server, http.server.ThreadingHTTPServer(("127.0.0.1", free_port()), OtherSite) as site:
+    server = start_console(keys)
+    with http.server.ThreadingHTTPServer(("127.0.0.1", free_port()), OtherSite) as site:
         threading.Thread(target=site.serve_forever, daemon=True).start()
         fields = {"op": "create", "path": "/forged", "mode": "persistent", "data": "", "acl": f"{ALL}:world:anyone"}
         # Another port of the same address is the strongest position: it is the same site, but not the same origin.
@@ -382,7 +383,7 @@ def case_other_sites(browser):
         assert browser.run(f"fetch({request}, headers: {{ 'X-Zoo-Console': '1' }} }}).then(() => 'sent', () => 'blocked')") == "blocked"
         assert browser.run(f"fetch('{url(server, 'console/api/overview')}').then(() => 'read', () => 'blocked')") == "blocked"
         browser.run(f"document.body.append(Object.assign(document.createElement('iframe'), {{ src: '{url(server)}' }}))")
-        wait("framing is refused", lambda: browser.run("1") and any("frame-ancestors" in text for text in browser.problems))
+        wait_for("framing is refused", lambda: browser.run("1") and any("frame-ancestors" in text for text in browser.problems))
         for headers in [{"X-Zoo-Console": None}, {"Origin": "http://evil.test"}, {"Sec-Fetch-Site": "same-site"}]:
             assert api(server, "edit", fields, post=True, headers=headers)["code"] == "CROSS_SITE", headers
         assert fetch(server, f"/console/api/edit?{urlencode(fields)}", headers={"X-Zoo-Console": "1"}).status == 405
@@ -398,50 +399,49 @@ def case_other_sites(browser):
         site.shutdown()
 
 
-def case_addresses(_):
+def test_addresses(start_console):
     """ACLs apply to the browser's address, logins are limited, and a loopback client port stays private."""
-    with standalone() as server:
-        client = connect(server)
-        create(client, "/local", b"x", acls=[(READ, "ip", "127.0.0.1")])
-        create(client, "/admin", b"x", acls=[(ADMIN, "world", "anyone")])
-        assert (outcome(server, "/local"), outcome(server, "/local", source="127.0.0.7")) == ("OK", "NOAUTH")
-        assert api(server, "znode", {"path": "/admin"})["data"] is None
-        assert api(server, "children", {"path": "/admin"})["code"] == "NOAUTH"
-        assert outcome(server, headers={"X-Forwarded-For": "10.0.0.1"}) == "CLIENT_PORT_UNREACHABLE"
-        bob = login(server, "digest", "bob", "right")
-        assert (outcome(server, headers=bob), outcome(server, headers=bob, source="127.0.0.7")) == ("OK", "LOGIN_EXPIRED")
-        assert "TOO_MANY_LOGINS" in [login(server, "digest", "bob", str(guess)) for guess in range(40)]
-    with standalone({"admin.console.browse": "false"}) as server:
-        assert outcome(server) == api(server, "quotas")["code"] == login(server, "digest", "a", "b") == "DISABLED"
+    server = start_console()
+    client = connect(server)
+    create(client, "/local", b"x", acls=[(READ, "ip", "127.0.0.1")])
+    create(client, "/admin", b"x", acls=[(ADMIN, "world", "anyone")])
+    assert (outcome(server, "/local"), outcome(server, "/local", source="127.0.0.7")) == ("OK", "NOAUTH")
+    assert api(server, "znode", {"path": "/admin"})["data"] is None
+    assert api(server, "children", {"path": "/admin"})["code"] == "NOAUTH"
+    assert outcome(server, headers={"X-Forwarded-For": "10.0.0.1"}) == "CLIENT_PORT_UNREACHABLE"
+    bob = login(server, "digest", "bob", "right")
+    assert (outcome(server, headers=bob), outcome(server, headers=bob, source="127.0.0.7")) == ("OK", "LOGIN_EXPIRED")
+    assert "TOO_MANY_LOGINS" in [login(server, "digest", "bob", str(guess)) for guess in range(40)]
+    server = start_console({"admin.console.browse": "false"})
+    assert outcome(server) == api(server, "quotas")["code"] == login(server, "digest", "a", "b") == "DISABLED"
 
 
-def case_required_sasl(_):
-    with security.sasl_server("zoo", {**admin_keys(), "sessionRequireClientSASLAuth": "true", "admin.console.write": "true"}) as server:
-        wait_started(server)
-        assert outcome(server) == outcome(server, headers=login(server, "digest", "jack", "secret")) == "LOGIN_REQUIRED"
-        assert login(server, "sasl", "jack", "wrong") == login(server, "sasl", "nobody", "") == "LOGIN_FAILED"
-        jack = login(server, "sasl", "jack", "secret")
-        own = {"op": "create", "path": "/own", "mode": "persistent", "data": "", "acl": f"{ALL}:sasl:jack"}
-        assert api(server, "edit", own, post=True)["code"] == "LOGIN_REQUIRED"
-        assert api(server, "edit", own, post=True, headers=jack) == {"created": "/own"}
-        assert outcome(server, "/own", headers=jack) == "OK"
-        assert outcome(server, "/own", headers=login(server, "sasl", "root", "r")) == "NOAUTH"
+def test_required_sasl(start_console, tmp_path):
+    server = start_console(sasl_keys(tmp_path) | {"sessionRequireClientSASLAuth": "true", "admin.console.write": "true"})
+    assert outcome(server) == outcome(server, headers=login(server, "digest", "jack", "secret")) == "LOGIN_REQUIRED"
+    assert login(server, "sasl", "jack", "wrong") == login(server, "sasl", "nobody", "") == "LOGIN_FAILED"
+    jack = login(server, "sasl", "jack", "secret")
+    own = {"op": "create", "path": "/own", "mode": "persistent", "data": "", "acl": f"{ALL}:sasl:jack"}
+    assert api(server, "edit", own, post=True)["code"] == "LOGIN_REQUIRED"
+    assert api(server, "edit", own, post=True, headers=jack) == {"created": "/own"}
+    assert outcome(server, "/own", headers=jack) == "OK"
+    assert outcome(server, "/own", headers=login(server, "sasl", "root", "r")) == "NOAUTH"
 
 
-def case_required_certificates(_):
+def test_required_certificates(new_server):
     """With a TLS-only client port, the tree needs HTTPS and a certificate that the client port trusts."""
     keys = {**admin_keys(), "clientPort": None, "clientPortAddress": None, "secureClientPort": free_port(),
             "secureClientPortAddress": "127.0.0.1", "admin.portUnification": "true", "admin.needClientAuth": "true",
-            "ssl.trustStore.location": security.store("ca.pem"), "ssl.quorum.trustStore.location": security.store("trust.pem"),
-            "ssl.keyStore.location": security.store("server.pem"), "ssl.quorum.keyStore.location": security.store("server.pem")}
-    with contextlib.closing(Server("zoo", keys)) as server:
-        server.spawn()
-        wait("the server has started", lambda: "server started" in server.log_tail())
-        wait_started(server)
-        wait("the client port is open", lambda: outcome(server) == "TLS_REQUIRED")
-        assert outcome(server, tls=security.context("client_self.pem")) == "CERTIFICATE_REQUIRED", "only the admin port trusts it"
-        assert outcome(server, tls=security.context("client.pem")) == "OK"
-        assert {"scheme": "x509", "name": security.CLIENT_SUBJECT} in api(server, "identity", tls=security.context("client.pem"))["identities"]
+            "ssl.trustStore.location": store("ca.pem"), "ssl.quorum.trustStore.location": store("trust.pem"),
+            "ssl.keyStore.location": store("server.pem"), "ssl.quorum.keyStore.location": store("server.pem")}
+    server = new_server(keys)
+    server.spawn()
+    wait_for("the server has started", lambda: "server started" in server.log_tail())
+    wait_started(server)
+    wait_for("the client port is open", lambda: outcome(server) == "TLS_REQUIRED")
+    assert outcome(server, tls=client_context("client_self.pem")) == "CERTIFICATE_REQUIRED", "only the admin port trusts it"
+    assert outcome(server, tls=client_context("client.pem")) == "OK"
+    assert {"scheme": "x509", "name": CLIENT_SUBJECT} in api(server, "identity", tls=client_context("client.pem"))["identities"]
 
 
 class SeparateHosts(ensembles.Loopback):
@@ -458,8 +458,8 @@ class SeparateHosts(ensembles.Loopback):
 ensembles.NETWORKS["hosts"] = SeparateHosts
 
 
-def with_consoles(kinds, network):
-    ensemble, port = Ensemble(kinds, network=network, config={**KEYS, "admin.console.write": "true"}), free_port()
+def with_consoles(new_ensemble, kinds, network):
+    ensemble, port = new_ensemble(kinds, network=network, config={**KEYS, "admin.console.write": "true"}), free_port()
     for member in ensemble.members.values():
         if member.kind == "zoo":
             member.keys.update(admin_keys())
@@ -473,9 +473,11 @@ def roles(server):
     return {int(member["id"]): member["report"]["role"] for member in members}
 
 
-def case_ensemble(browser):
+@pytest.mark.chromium
+def test_ensemble(browser, new_ensemble):
     """A follower shows all members without configuration: healthy, with one member down, without quorum, and offline."""
-    with with_consoles(["zoo"] * 3, "hosts") as ensemble, watched(browser, *ensemble.members.values(), expected="net::ERR_|status of 503"):
+    ensemble = with_consoles(new_ensemble, ["zoo"] * 3, "hosts")
+    with watched(browser, *ensemble.members.values(), expected="net::ERR_|status of 503"):
         ensemble.start()
         leader = ensemble.leader()
         own, other = [identity for identity in ensemble.ids if identity != leader]
@@ -508,50 +510,26 @@ def case_ensemble(browser):
         browser.wait_text(".verdict", "survives the failure of any one server")
 
 
-def case_shared_host(_):
+def test_shared_host(new_ensemble):
     """On one host the ports cannot be guessed. A running member is then unknown, not down, unless a key names its port."""
-    with with_consoles(["zoo"] * 3, "loopback") as ensemble:
-        ensemble[2].keys["admin.console.members"] = f"1={ensemble[1].address},3={url(ensemble[3])}"
-        ensemble.start([2, 3])
-        ensemble.start([1])
-        leader = ensemble.leader()
-        other = 5 - leader
-        expected = {1: "follower", other: "follower", leader: "leader"}
-        wait("the leader knows its learners", lambda: roles(ensemble[leader]) == expected)
-        wait("the key tells where to ask", lambda: roles(ensemble[2]) == expected)
-        wait("a follower knows only its leader", lambda: roles(ensemble[1]) == {**expected, other: "unknown"})
-        ensemble.kill(other)
-        wait("a closed election port is proof", lambda: roles(ensemble[1]) == {**expected, other: "down"})
+    ensemble = with_consoles(new_ensemble, ["zoo"] * 3, "loopback")
+    ensemble[2].keys["admin.console.members"] = f"1={ensemble[1].address},3={url(ensemble[3])}"
+    ensemble.start([2, 3])
+    ensemble.start([1])
+    leader = ensemble.leader()
+    other = 5 - leader
+    expected = {1: "follower", other: "follower", leader: "leader"}
+    wait_for("the leader knows its learners", lambda: roles(ensemble[leader]) == expected)
+    wait_for("the key tells where to ask", lambda: roles(ensemble[2]) == expected)
+    wait_for("a follower knows only its leader", lambda: roles(ensemble[1]) == {**expected, other: "unknown"})
+    ensemble.kill(other)
+    wait_for("a closed election port is proof", lambda: roles(ensemble[1]) == {**expected, other: "down"})
 
 
-def case_mixed(_):
+@pytest.mark.apache
+def test_mixed(new_ensemble):
     """An Apache member answers `srvr`."""
-    with with_consoles(["zoo", "apache"], "hosts") as ensemble:
-        ensemble.start()
-        wait("the roles are known", lambda: roles(ensemble[1]) == ensemble.modes())
-        wait("the version is known", lambda: "ZooKeeper 3." in str(api(ensemble[1], "overview")["state"]["members"][1]["report"]["version"]))
-
-
-CASES = {name.removeprefix("case_"): case for name, case in list(globals().items()) if name.startswith("case_")}
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--case", choices=list(CASES), action="append")
-    names = parser.parse_args().case or list(CASES)
-    failed, begun = 0, time.monotonic()
-    with Browser() as browser:
-        for name in names:
-            started = time.monotonic()
-            try:
-                CASES[name](browser)
-                print(f"ok    {name} {time.monotonic() - started:.1f} s", flush=True)
-            except Exception:
-                failed += 1
-                print(f"WRONG {name}\n{traceback.format_exc()}", flush=True)
-    print(f"FIGURE web console: {len(names) - failed} of {len(names)} cases passed, {time.monotonic() - begun:.0f} s")
-    return 1 if failed else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    ensemble = with_consoles(new_ensemble, ["zoo", "apache"], "hosts")
+    ensemble.start()
+    wait_for("the roles are known", lambda: roles(ensemble[1]) == ensemble.modes())
+    wait_for("the version is known", lambda: "ZooKeeper 3." in str(api(ensemble[1], "overview")["state"]["members"][1]["report"]["version"]))

@@ -1,35 +1,27 @@
 """/metrics: Apache's families in every role, both formats, the filter, quantiles, `srst` and hostile namespaces.
 
-    tests/py admin.metrics                all cases
-    tests/py admin.metrics reset          only this case
-
-The cases `standalone` and `ensemble` compare with a running Apache server: the newest release that is installed (see
-tests/py takeover.releases), or the one in `--release`. FamilyRecorder.java lists what that server registers.
+The comparisons run the newest Apache release on this machine. FamilyRecorder.java lists what that server registers.
 """
 
-import argparse
 import contextlib
-import fcntl
-import glob
 import math
 import os
 import re
-import signal
 import subprocess
-import sys
-import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.admin.exposition import PROTOBUF, TEXT, metrics_keys, parse_protobuf, parse_text, request, scrape
-from tests.lib.web import fetch
-from tests.lib.client import OK, Client
-from tests.lib.ensemble import Ensemble
-from tests.lib.frames import OPEN, Op, create_body, path_watch, set_data_body
-from tests.lib.servers import Server, four_letters, free_port
-from tests.takeover.apache import releases
+import pytest
 
-WAIT_SECONDS_MAX = 120.0
+from tests.admin.exposition import PROTOBUF, TEXT, metrics_keys, parse_protobuf, parse_text, request, scrape
+from tests.admin.oracle import release
+from tests.admin.stalls import blocked_recovery
+from tests.lib.client import OK, Client
+from tests.lib.frames import OPEN, Op, create_body, path_watch, set_data_body
+from tests.lib.servers import four_letters, free_port
+from tests.lib.wait import WAIT_SECONDS_MAX, wait_for
+from tests.lib.web import fetch
+
 QUOTA_EXCEEDED = -125
 SHORT, LONG = ("0.5",), ("0.5", "0.9", "0.99")
 # What Apache's Prometheus provider makes of each registration: the type, whether there is a label `key`, the quantiles.
@@ -46,35 +38,25 @@ PROCESS = {"process_cpu_seconds_total": "counter", "process_start_time_seconds":
            "process_max_fds": "gauge", "process_virtual_memory_bytes": "gauge", "process_resident_memory_bytes": "gauge"}
 
 
-def wait(what, condition):
-    deadline = time.monotonic() + WAIT_SECONDS_MAX
-    while not (value := condition()):
-        assert time.monotonic() < deadline, f"timed out waiting until {what}"
-        time.sleep(0.05)  # the polling interval of a bounded wait
-    return value
-
-
 def role(server):
     metrics = scrape(server, "?name[]=zoo_role")
     (present,) = (name for name in metrics.label_values("zoo_role", "role") if metrics.value("zoo_role", role=name))
     return present
 
 
-@contextlib.contextmanager
-def running(keys=None):
-    """A standalone server. Its client port opens a moment before /metrics leaves the state `starting`."""
-    with Server("zoo", metrics_keys() | (keys or {})) as server:
-        wait("the server has started", lambda: role(server) == "standalone")
-        yield server
-
-
-def client_of(server):
-    return Client(server.host, server.port, timeout_ms=40_000, answer_seconds=WAIT_SECONDS_MAX)
+@pytest.fixture
+def start_metrics(start_server):
+    """Starts standalone servers with both HTTP ports."""
+    def start(keys=()):
+        server = start_server(metrics_keys() | dict(keys))
+        wait_for("the server has started", lambda: role(server) == "standalone")
+        return server
+    return start
 
 
 def fill_keyed_families(server):
     """Gives a key to each family per namespace."""
-    client = client_of(server)
+    client = Client(server)
     for path, data in [("/app", b""), ("/zookeeper/quota/app", b""),
                        ("/zookeeper/quota/app/zookeeper_limits", b"count=-1,bytes=-1=;countHardLimit=1"),
                        ("/zookeeper/quota/app/zookeeper_stats", b"count=1,bytes=0")]:
@@ -89,16 +71,15 @@ def fill_keyed_families(server):
 class Oracle:
     """Apache's servers with FamilyRecorder as their provider."""
 
-    def __init__(self, release, folder):
-        self.release, self.folder, self.is_compiled = release, folder, False
-        self.kind = f"apache@{release.class_path}:{folder}"
+    def __init__(self, folder):
+        self.release = release()
+        self.kind = f"apache@{self.release.class_path}:{folder}"
+        source = os.path.join(os.path.dirname(__file__), "FamilyRecorder.java")
+        subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-implicit:none", "-nowarn",
+                        "-cp", self.release.class_path, "-d", folder, source], check=True)
 
-    def keys(self):
-        if not self.is_compiled:
-            source = os.path.join(os.path.dirname(__file__), "FamilyRecorder.java")
-            subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-implicit:none", "-nowarn",
-                            "-cp", self.release.class_path, "-d", self.folder, source], check=True, timeout=WAIT_SECONDS_MAX)
-            self.is_compiled = True
+    @staticmethod
+    def keys():
         return {"metricsProvider.className": "FamilyRecorder", "metricsProvider.httpPort": free_port()}
 
     @staticmethod
@@ -111,15 +92,18 @@ class Oracle:
 
     def compare(self, label, theirs, ours):
         """Apache registers and unregisters its gauges one by one, so this waits for the lists to match."""
-        wait(f"our server has the role {label}", lambda: role(ours) == label)
+        wait_for(f"our server has the role {label}", lambda: role(ours) == label)
         metrics = scrape(ours)
-        deadline = time.monotonic() + WAIT_SECONDS_MAX
-        while found := differences(LATER | self.shapes(theirs), metrics):
-            assert time.monotonic() < deadline, f"{label} differs from Apache {self.release.name}:\n" + "\n".join(found)
-            time.sleep(0.1)  # the polling interval of a bounded wait
+        found = lambda: "\n".join(differences(LATER | self.shapes(theirs), metrics))
+        wait_for(lambda: f"{label} matches Apache {self.release.name}:\n{found()}", lambda: not found(), every=0.1)
         assert {name: kind for name, kind in metrics.types.items() if name.startswith("process_")} == PROCESS
         print(f"  {label}: {len(apache_names(metrics))} families match Apache {self.release.name}")
         return metrics
+
+
+@pytest.fixture(scope="module")
+def oracle(tmp_path_factory):
+    return Oracle(tmp_path_factory.mktemp("classes"))
 
 
 def apache_names(metrics):
@@ -142,183 +126,165 @@ def differences(shapes, metrics):
     return sorted(found)
 
 
-def standalone(oracle):
-    with Server(oracle.kind, oracle.keys()) as theirs, running({"enforceQuota": "true"}) as ours:
-        fill_keyed_families(ours)
-        oracle.compare("standalone", theirs, ours)
+@pytest.mark.apache
+@pytest.mark.javac
+def test_standalone(oracle, start_server, start_metrics):
+    theirs, ours = start_server(oracle.keys(), oracle.kind), start_metrics({"enforceQuota": "true"})
+    fill_keyed_families(ours)
+    oracle.compare("standalone", theirs, ours)
 
 
-def ensemble(oracle):
-    with (Ensemble([oracle.kind] * 3, observers={3}) as theirs,
-          Ensemble(["zoo"] * 3, observers={3}, config={"enforceQuota": "true"}) as ours):
-        for identity in ours.ids:
-            theirs[identity].keys.update(oracle.keys())
-            ours[identity].keys.update(metrics_keys())
-        theirs.spawn()
-        our_leader = ours.start(seconds_max=WAIT_SECONDS_MAX)
-        fill_keyed_families(ours[our_leader]).end()
-        theirs.wait("all serve", lambda: None not in theirs.modes().values(), WAIT_SECONDS_MAX)
-        their_leader = theirs.wait_leader()
-        leader = oracle.compare("leader", theirs[their_leader], ours[our_leader])
-        assert set(leader.family_of.values()) == set(leader.types), "the comparison must see the labels of every family"
-        assert len(apache_names(leader)) == 160
-        oracle.compare("follower", theirs[3 - their_leader], ours[3 - our_leader])
-        oracle.compare("observer", theirs[3], ours[3])
+@pytest.mark.apache
+@pytest.mark.javac
+@pytest.mark.full
+def test_ensemble(oracle, new_ensemble):
+    theirs = new_ensemble([oracle.kind] * 3, observers={3})
+    ours = new_ensemble(observers={3}, config={"enforceQuota": "true"})
+    for identity in ours.ids:
+        theirs[identity].keys.update(oracle.keys())
+        ours[identity].keys.update(metrics_keys())
+    theirs.spawn()
+    our_leader = ours.start()
+    fill_keyed_families(ours[our_leader]).end()
+    theirs.wait("all serve", lambda: None not in theirs.modes().values())
+    their_leader = theirs.wait_leader()
+    leader = oracle.compare("leader", theirs[their_leader], ours[our_leader])
+    assert set(leader.family_of.values()) == set(leader.types), "the comparison must see the labels of every family"
+    assert len(apache_names(leader)) == 160
+    oracle.compare("follower", theirs[3 - their_leader], ours[3 - our_leader])
+    oracle.compare("observer", theirs[3], ours[3])
 
-        assert leader.label_values("zoo_learner_synced", "learner") == {str(3 - our_leader), "3"}
-        assert leader.label_values("zoo_learner_lag_transactions", "learner") == {str(3 - our_leader)}
-        follower = ours[3 - our_leader]
-        assert scrape(follower).value("zoo_leader_id") == our_leader
-        theirs.kill(their_leader, 3)
-        ours.kill(our_leader, 3)
-        looking = oracle.compare("looking", theirs[3 - their_leader], follower)
-        assert (looking.value("zoo_serving"), looking.value("zoo_voters")) == (0, 2) and "zoo_leader_id" not in looking.types
-        assert looking.value("looking_count") >= 2 and looking.value("fsynctime_count") > 0
+    assert leader.label_values("zoo_learner_synced", "learner") == {str(3 - our_leader), "3"}
+    assert leader.label_values("zoo_learner_lag_transactions", "learner") == {str(3 - our_leader)}
+    follower = ours[3 - our_leader]
+    assert scrape(follower).value("zoo_leader_id") == our_leader
+    theirs.kill(their_leader, 3)
+    ours.kill(our_leader, 3)
+    looking = oracle.compare("looking", theirs[3 - their_leader], follower)
+    assert (looking.value("zoo_serving"), looking.value("zoo_voters")) == (0, 2) and "zoo_leader_id" not in looking.types
+    assert looking.value("looking_count") >= 2 and looking.value("fsynctime_count") > 0
 
 
-# --- cases without Apache ------------------------------------------------------------------------------
+# --- tests without Apache ------------------------------------------------------------------------------
 
-def protocol(_):
+def test_protocol(start_metrics):
     """Methods, ports, the filter and the two formats."""
-    with running() as server:
-        fill = client_of(server)
-        fill.create("/app"), fill.get("/app"), fill.end()
-        whole = scrape(server)
-        assert parse_text(fetch(server, "/metrics").body.decode()).types == whole.types
-        assert parse_text(request(server, method="POST").body.decode()).types == whole.types
-        head = request(server, method="HEAD")
-        assert (head.status, head.headers["Content-Type"], head.body) == (200, TEXT, b"")
-        assert (request(server, method="PUT").status, request(server, "/more").status) == (405, 404)
-        assert request(server, headers={"Accept": "application/openmetrics-text"}).headers["Content-Type"] == TEXT
+    server = start_metrics()
+    fill = Client(server)
+    fill.create("/app"), fill.get("/app"), fill.end()
+    whole = scrape(server)
+    assert parse_text(fetch(server, "/metrics").body.decode()).types == whole.types
+    assert parse_text(request(server, method="POST").body.decode()).types == whole.types
+    head = request(server, method="HEAD")
+    assert (head.status, head.headers["Content-Type"], head.body) == (200, TEXT, b"")
+    assert (request(server, method="PUT").status, request(server, "/more").status) == (405, 404)
+    assert request(server, headers={"Accept": "application/openmetrics-text"}).headers["Content-Type"] == TEXT
 
-        some = scrape(server, "?name[]=znode_count&name%5B%5D=readlatency_sum&name[]=fsynctime&name[]=nosuch&other=uptime")
-        assert set(some.types) == {"znode_count", "readlatency", "fsynctime"}
-        assert set(some.family_of) == {"znode_count", "readlatency_sum", "fsynctime"}
-        assert not scrape(server, "?name[]=nosuch").types
+    some = scrape(server, "?name[]=znode_count&name%5B%5D=readlatency_sum&name[]=fsynctime&name[]=nosuch&other=uptime")
+    assert set(some.types) == {"znode_count", "readlatency", "fsynctime"}
+    assert set(some.family_of) == {"znode_count", "readlatency_sum", "fsynctime"}
+    assert not scrape(server, "?name[]=nosuch").types
 
-        response = request(server, headers={"Accept": PROTOBUF})
-        assert response.headers["Content-Type"] == PROTOBUF
-        binary, text = parse_protobuf(response.body), scrape(server)
-        assert binary.types == {name: text.types[name] for name in text.family_of.values()}
-        assert binary.samples.keys() == text.samples.keys(), binary.samples.keys() ^ text.samples.keys()
-        changing = re.compile("process_.*|zoo_disk_available_bytes|uptime|open_file_descriptor_count|zoo_slow_syncs_total")
-        for sample, value in text.samples.items():
-            assert changing.fullmatch(sample[0]) or repr(float(binary.samples[sample])) == repr(value), sample
+    response = request(server, headers={"Accept": PROTOBUF})
+    assert response.headers["Content-Type"] == PROTOBUF
+    binary, text = parse_protobuf(response.body), scrape(server)
+    assert binary.types == {name: text.types[name] for name in text.family_of.values()}
+    assert binary.samples.keys() == text.samples.keys(), binary.samples.keys() ^ text.samples.keys()
+    changing = re.compile("process_.*|zoo_disk_available_bytes|uptime|open_file_descriptor_count|zoo_slow_syncs_total")
+    for sample, value in text.samples.items():
+        assert changing.fullmatch(sample[0]) or repr(float(binary.samples[sample])) == repr(value), sample
 
-        disk = os.statvfs(server.data_folder)
-        assert text.value("zoo_disk_size_bytes", directory="log") == disk.f_blocks * disk.f_frsize
-        assert abs(text.value("process_open_fds") - len(os.listdir(f"/proc/{server.pid}/fd"))) <= 8
-        assert os.path.getmtime(server.config_file) - 1 <= text.value("process_start_time_seconds") <= time.time()
-    with running({"metricsProvider.exportJvmInfo": "false"}) as server:
-        assert set(scrape(server).types) == set(whole.types) - set(PROCESS)
+    disk = os.statvfs(server.data_folder)
+    assert text.value("zoo_disk_size_bytes", directory="log") == disk.f_blocks * disk.f_frsize
+    assert abs(text.value("process_open_fds") - len(os.listdir(f"/proc/{server.pid}/fd"))) <= 8
+    assert os.path.getmtime(server.config_file) - 1 <= text.value("process_start_time_seconds") <= time.time()
+    server = start_metrics({"metricsProvider.exportJvmInfo": "false"})
+    assert set(scrape(server).types) == set(whole.types) - set(PROCESS)
 
 
-def quantiles(_):
+def test_quantiles(start_metrics):
     """Quantiles are measured values, and NaN without any."""
-    with running() as server:
-        assert math.isnan(scrape(server).value("updatelatency", quantile="0.99"))
-        client = client_of(server)
-        # The median differs from the mean, the minimum and the maximum.
-        client.create("/sizes")
-        for size in [10] * 3 + [1000] * 5 + [100_000] * 3:
-            client.set("/sizes", bytes(size))
-            client.get("/sizes")
-        metrics = scrape(server)
-        for name, median in [("write_per_namespace", 1000 + 6), ("read_per_namespace", 1000 + 6 + 68)]:
-            assert abs(metrics.value(name, key="sizes", quantile="0.5") / median - 1) < 0.04, name
-        assert metrics.value("sync_processor_batch_size", quantile="0.5") == 1
-        assert math.isnan(metrics.value("node_deleted_watch_count", quantile="0.5"))
-        mntr = dict(line.split("\t") for line in four_letters(server.host, server.port, b"mntr").decode().splitlines())
-        median_us = metrics.value("fsynctime", quantile="0.5") * 1000
-        assert math.isclose(median_us, int(mntr["zk_stage_sync_p50"]), rel_tol=0.05, abs_tol=1), median_us
-        low, middle, high = (metrics.value("updatelatency", quantile=quantile) for quantile in LONG)
-        assert 0 < low <= middle <= high <= int(mntr["zk_max_updatelatency"]) + 1
+    server = start_metrics()
+    assert math.isnan(scrape(server).value("updatelatency", quantile="0.99"))
+    client = Client(server)
+    # The median differs from the mean, the minimum and the maximum.
+    client.create("/sizes")
+    for size in [10] * 3 + [1000] * 5 + [100_000] * 3:
+        client.set("/sizes", bytes(size))
+        client.get("/sizes")
+    metrics = scrape(server)
+    for name, median in [("write_per_namespace", 1000 + 6), ("read_per_namespace", 1000 + 6 + 68)]:
+        assert abs(metrics.value(name, key="sizes", quantile="0.5") / median - 1) < 0.04, name
+    assert metrics.value("sync_processor_batch_size", quantile="0.5") == 1
+    assert math.isnan(metrics.value("node_deleted_watch_count", quantile="0.5"))
+    mntr = server.mntr()
+    median_us = metrics.value("fsynctime", quantile="0.5") * 1000
+    assert math.isclose(median_us, int(mntr["zk_stage_sync_p50"]), rel_tol=0.05, abs_tol=1), median_us
+    low, middle, high = (metrics.value("updatelatency", quantile=quantile) for quantile in LONG)
+    assert 0 < low <= middle <= high <= int(mntr["zk_max_updatelatency"]) + 1
 
 
-def reset(_):
+def test_reset(start_metrics):
     """`srst` resets `mntr` and Apache's gauges, but no counter. This also holds for scrapes during a reset."""
     rounds, size = 15, 40
-    with running({"zoo.shards": 2, "enforceQuota": "true"}) as server:
-        clients = [fill_keyed_families(server), client_of(server)]
+    server = start_metrics({"zoo.shards": 2, "enforceQuota": "true"})
+    clients = [fill_keyed_families(server), Client(server)]
 
-        def work(client):
-            for _ in range(rounds):
-                client.ask_all(Op.SET_DATA, [set_data_body("/app", b"x", -1)] * size)
-                client.ask_all(Op.GET_DATA, [path_watch("/app", False)] * size)
-                assert four_letters(server.host, server.port, b"srst", WAIT_SECONDS_MAX) == b"Server stats reset.\n"
+    def work(client):
+        for _ in range(rounds):
+            client.ask_all(Op.SET_DATA, [set_data_body("/app", b"x", -1)] * size)
+            client.ask_all(Op.GET_DATA, [path_watch("/app", False)] * size)
+            assert server.four_letters("srst") == "Server stats reset.\n"
 
-        first = last = scrape(server)
-        with ThreadPoolExecutor() as pool:
-            workers, is_done = [pool.submit(work, client) for client in clients], False
-            while not is_done:
-                is_done = all(worker.done() for worker in workers)
-                before, last = last.counters(), scrape(server)
-                fallen = {sample: (value, last.samples.get(sample)) for sample, value in before.items()
-                          if last.samples.get(sample, -1) < value}
-                assert not fallen, fallen
-            [worker.result() for worker in workers]
-        for name, labels in [("updatelatency_count", {}), ("readlatency_count", {}), ("sync_processor_request_queued", {}),
-                             ("sync_processor_batch_size_sum", {}), ("propagation_latency_count", {}),
-                             ("outstanding_changes_queued", {}), ("prep_processor_queue_size_sum", {}),
-                             ("read_per_namespace_count", {"key": "app"}), ("write_per_namespace_count", {"key": "app"}),
-                             ("zoo_requests_total", {"operation": "getData"})]:
-            assert last.value(name, **labels) - first.value(name, **labels) == 2 * rounds * size, name
-        assert last.value("quota_exceeded_error_per_namespace", key="app") == 1
-        assert last.value("dbinittime_count") == 1 and last.value("fsynctime", quantile="0.5") > 0
-        assert last.value("packets_received") < size
-        assert b"zk_cnt_updatelatency\t0\n" in four_letters(server.host, server.port, b"mntr")
+    first = last = scrape(server)
+    with ThreadPoolExecutor() as pool:
+        workers, is_done = [pool.submit(work, client) for client in clients], False
+        while not is_done:
+            is_done = all(worker.done() for worker in workers)
+            before, last = last.counters(), scrape(server)
+            fallen = {sample: (value, last.samples.get(sample)) for sample, value in before.items()
+                      if last.samples.get(sample, -1) < value}
+            assert not fallen, fallen
+        [worker.result() for worker in workers]
+    for name, labels in [("updatelatency_count", {}), ("readlatency_count", {}), ("sync_processor_request_queued", {}),
+                         ("sync_processor_batch_size_sum", {}), ("propagation_latency_count", {}),
+                         ("outstanding_changes_queued", {}), ("prep_processor_queue_size_sum", {}),
+                         ("read_per_namespace_count", {"key": "app"}), ("write_per_namespace_count", {"key": "app"}),
+                         ("zoo_requests_total", {"operation": "getData"})]:
+        assert last.value(name, **labels) - first.value(name, **labels) == 2 * rounds * size, name
+    assert last.value("quota_exceeded_error_per_namespace", key="app") == 1
+    assert last.value("dbinittime_count") == 1 and last.value("fsynctime", quantile="0.5") > 0
+    assert last.value("packets_received") < size
+    assert server.mntr()["zk_cnt_updatelatency"] == "0"
 
 
-def namespaces(_):
+def test_namespaces(start_metrics):
     """Clients choose the keys. They can neither break the format nor add series without limit, even with `srst`."""
-    with running() as server:
-        client, created = client_of(server), 0
-        for batch in range(2):
-            names = ['a"b', "a\\b", "é", "x" * 1000, 'k",} 1', *map(str, range(300))]
-            answers = client.ask_all(Op.CREATE, [create_body(f"/{batch}{name}", b"", OPEN, 0) for name in names])
-            created += sum(error == OK for _, error, _ in answers)
-            metrics = scrape(server)
-            keys = metrics.label_values("write_per_namespace", "key")
-            assert len(keys) == 257 and all(re.fullmatch(r"0\d+|_other", key) for key in keys), keys
-            assert sum(metrics.value("write_per_namespace_count", key=key) for key in keys) == created == 305 * (batch + 1)
-            four_letters(server.host, server.port, b"srst")
+    server = start_metrics()
+    client, created = Client(server), 0
+    for batch in range(2):
+        names = ['a"b', "a\\b", "é", "x" * 1000, 'k",} 1', *map(str, range(300))]
+        answers = client.ask_all(Op.CREATE, [create_body(f"/{batch}{name}", b"", OPEN, 0) for name in names])
+        created += sum(error == OK for _, error, _ in answers)
+        metrics = scrape(server)
+        keys = metrics.label_values("write_per_namespace", "key")
+        assert len(keys) == 257 and all(re.fullmatch(r"0\d+|_other", key) for key in keys), keys
+        assert sum(metrics.value("write_per_namespace_count", key=key) for key in keys) == created == 305 * (batch + 1)
+        server.four_letters("srst")
 
 
-def starting(_):
+def test_starting(start_metrics):
     """A server that is loading its data has the families of a server without a role."""
-    # The server blocks when it opens a file on which this process holds a lease, and the kernel sends SIGIO.
-    signal.signal(signal.SIGIO, signal.SIG_IGN)
-    with running() as server, contextlib.ExitStack() as files:
-        serving = scrape(server)
-        server.stop()
-        for path in glob.glob(f"{server.data_folder}/zoo-1/log.*"):
-            fcntl.fcntl(files.enter_context(open(path, "r+b")), fcntl.F_SETLEASE, fcntl.F_WRLCK)
+    server = start_metrics()
+    serving = scrape(server)
+    server.stop()
+    with blocked_recovery(server):
         server.spawn()
 
         def answer():
             with contextlib.suppress(ConnectionRefusedError):
                 return scrape(server)
-        metrics = wait("the port is open", answer)
+        metrics = wait_for("the port is open", answer)
         assert (role(server), metrics.value("zoo_serving"), metrics.value("commit_count")) == ("starting", 0, 0)
         gauges = {name for name in apache_names(serving) if serving.types[name] == "gauge"} - {"outstanding_tls_handshake"}
         assert apache_names(metrics) == apache_names(serving) - gauges and PROCESS.keys() <= metrics.types.keys()
-
-
-CASES = {case.__name__: case for case in (protocol, quantiles, reset, namespaces, starting, standalone, ensemble)}
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("cases", nargs="*", metavar="CASE", help=", ".join(CASES))
-    parser.add_argument("--release", choices=releases(), default=list(releases())[-1])
-    options = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="zoo-test-metrics-", dir=os.environ.get("ZOO_TEST_TMP")) as folder:
-        oracle = Oracle(releases()[options.release], folder)
-        for name in options.cases or CASES:
-            begin = time.monotonic()
-            CASES[name](oracle)
-            print(f"{name}: ok, {time.monotonic() - begin:.1f} s", flush=True)
-
-
-if __name__ == "__main__":
-    sys.exit(main())

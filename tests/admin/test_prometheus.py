@@ -1,7 +1,5 @@
 """Real Prometheus servers scrape three members under load: one reads classic histograms, the other native ones.
 
-    tests/py admin.prometheus
-
 The test checks that every query of `zoo-server dashboard grafana` returns data, that the metrics of public dashboards
 match the load generator's counts, and that the right rules of `zoo-server dashboard alerts` fire as members fail.
 """
@@ -12,22 +10,24 @@ import math
 import os
 import re
 import subprocess
-import sys
 import threading
-import time
 import urllib.error
 import urllib.parse
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
-from tests import ROOT
+import pytest
+
+from tests import TEST_ENV
 from tests.admin.exposition import metrics_keys, request
 from tests.lib.client import NO_NODE, OK, Client
-from tests.lib.ensemble import Ensemble
+from tests.lib.commands import zoo_server
 from tests.lib.frames import OPEN, Op, create_body, path_version, path_watch, set_data_body
-from tests.lib.servers import die_with_parent, free_port, zoo_binary
+from tests.lib.servers import die_with_parent, free_port
+from tests.lib.wait import wait_for
 
-PROGRAMS = os.path.join(os.environ.get("ZOO_TEST_ENV", os.path.join(ROOT, "target", "test-env")), "prometheus")
+PROGRAMS = os.path.join(TEST_ENV, "prometheus")
 WAIT_SECONDS_MAX = 120.0
 SESSION_MS = 600_000
 # A busy machine must cause neither an election nor a disk alert, because the test counts both.
@@ -41,7 +41,7 @@ EPHEMERAL = 1
 
 
 def printed(*arguments):
-    return subprocess.run([zoo_binary(), "dashboard", *arguments], check=True, capture_output=True, text=True).stdout
+    return zoo_server("dashboard", *arguments, check=True).stdout
 
 
 def promtool(*arguments, text=None):
@@ -67,7 +67,7 @@ class Prometheus:
         self.address, self.log = f"127.0.0.1:{free_port()}", os.path.join(folder, "log.txt")
         with open(self.log, "w") as log:
             self.process = subprocess.Popen(
-                [os.path.abspath(os.path.join(PROGRAMS, "prometheus")), "--config.file=prometheus.yml", "--storage.tsdb.path=data",
+                [os.path.join(PROGRAMS, "prometheus"), "--config.file=prometheus.yml", "--storage.tsdb.path=data",
                  f"--web.listen-address={self.address}", *(["--enable-feature=native-histograms"] if is_native else [])],
                 cwd=folder, stdout=log, stderr=log, preexec_fn=die_with_parent)
 
@@ -95,18 +95,16 @@ class Prometheus:
 
     def wait(self, what, problems):
         """Waits until `problems()` returns nothing."""
-        deadline = time.monotonic() + WAIT_SECONDS_MAX
-        while True:
+        found = []
+
+        def is_fine():
+            assert self.process.poll() is None, Path(self.log).read_text()[-1500:]
             try:
-                found = problems()
+                found[:] = problems()
             except urllib.error.URLError as error:
-                found = [f"Prometheus is not ready: {error}"]
-            if not found:
-                return
-            if time.monotonic() > deadline or self.process.poll() is not None:
-                with open(self.log) as log:
-                    raise AssertionError(f"{self.name}: {what}:\n" + "\n".join(map(str, found)) + f"\n{log.read()[-1500:]}")
-            time.sleep(0.25)  # the polling interval of a bounded wait
+                found[:] = [f"Prometheus is not ready: {error}"]
+            return not found
+        wait_for(lambda: "\n".join([f"{self.name}: {what}:", *found, Path(self.log).read_text()[-1500:]]), is_fine, WAIT_SECONDS_MAX, 0.25)
 
     def wait_values(self, what, expected):
         """Waits until each query has had one series with its value. A value can also be a condition."""
@@ -160,7 +158,7 @@ class Load:
 
     @staticmethod
     def connect(member, **options):
-        return Client(member.host, member.port, **{"timeout_ms": SESSION_MS} | options, connect_seconds=WAIT_SECONDS_MAX,
+        return Client(member, **{"timeout_ms": SESSION_MS} | options, connect_seconds=WAIT_SECONDS_MAX,
                       answer_seconds=WAIT_SECONDS_MAX)
 
     def run(self):
@@ -280,7 +278,7 @@ def check_failures(ensemble, servers, leader, follower):
     def expect(what, alerts):
         for prometheus in servers:
             prometheus.wait_alerts(what, alerts)
-        print(f"{what}: {sorted(alerts, key=str) or 'no alert'}", flush=True)
+        print(f"{what}: {sorted(alerts, key=str) or 'no alert'}")
 
     (survivor,) = set(ensemble.ids) - {leader, follower}
     expect("healthy", set())
@@ -293,49 +291,44 @@ def check_failures(ensemble, servers, leader, follower):
     expect("recovered", set())
 
 
-def main():
-    assert os.path.exists(PROGRAMS), "Prometheus is missing: run tests/lib/setup"
+@pytest.mark.prometheus
+def test_dashboard_and_alerts(new_ensemble, cleanup):
     dashboard = json.loads(printed("grafana"))
     queries = [target["expr"] for panel in dashboard["panels"] for target in panel.get("targets", [])]
     choices = [re.fullmatch(r"label_values\((.*), \w+\)", variable["query"])[1]
                for variable in dashboard["templating"]["list"] if variable["type"] == "query"]
-    with Ensemble(["zoo"] * 3, config=CONFIG, label="prometheus") as ensemble, contextlib.ExitStack() as stack:
-        for member in ensemble.members.values():
-            member.keys.update(metrics_keys())
-        leader = ensemble.start(seconds_max=WAIT_SECONDS_MAX)
-        follower = leader % 3 + 1
-        load = Load(ensemble)
-        rules = check_files(ensemble, printed("alerts"))
-        servers = [stack.enter_context(contextlib.closing(Prometheus(ensemble, rules, is_native))) for is_native in (False, True)]
+    ensemble = new_ensemble(config=CONFIG)
+    for member in ensemble.members.values():
+        member.keys.update(metrics_keys())
+    leader = ensemble.start(seconds_max=WAIT_SECONDS_MAX)
+    follower = leader % 3 + 1
+    load = Load(ensemble)
+    rules = check_files(ensemble, printed("alerts"))
+    servers = [cleanup.enter_context(contextlib.closing(Prometheus(ensemble, rules, is_native))) for is_native in (False, True)]
 
-        with ThreadPoolExecutor() as pool:
-            running = pool.submit(load.run)
-            try:
-                for prometheus in servers:
-                    prometheus.wait_values("the first scrapes", {'count(rate(zoo_requests_total{operation="delete"}[5m]))': 3})
-                    prometheus.wait_data("dashboard queries without data", queries + choices)
-                    # A rule with a misspelled name would be silent, so each one must have data without its limit.
-                    limited = [re.fullmatch(r"(.*) [<>] [\d.]+", rule["query"], re.DOTALL) for rule in prometheus.rules()]
-                    prometheus.wait_data("rules without data", [match[1] for match in limited if match])
-            finally:
-                load.stop.set()
-                running.result()
-        print(f"{len(queries)} dashboard queries return data", flush=True)
+    with ThreadPoolExecutor() as pool:
+        running = pool.submit(load.run)
+        try:
+            for prometheus in servers:
+                prometheus.wait_values("the first scrapes", {'count(rate(zoo_requests_total{operation="delete"}[5m]))': 3})
+                prometheus.wait_data("dashboard queries without data", queries + choices)
+                # A rule with a misspelled name would be silent, so each one must have data without its limit.
+                limited = [re.fullmatch(r"(.*) [<>] [\d.]+", rule["query"], re.DOTALL) for rule in prometheus.rules()]
+                prometheus.wait_data("rules without data", [match[1] for match in limited if match])
+        finally:
+            load.stop.set()
+            running.result()
+    print(f"{len(queries)} dashboard queries return data")
 
-        load.finish(ensemble[follower])
-        expected = expected_values(load, leader, follower)
-        for prometheus in servers:
-            prometheus.wait_values("the end of the load", {"count(ephemerals_count == 3 and global_sessions == 3)": 3,
-                                                           "sum(stale_sessions_expired)": 1})
-            prometheus.wait_values("values that differ from the load's", expected)
-            check_histograms(prometheus, ensemble, load)
-        print(f"{len(expected)} values match the load of {7 * sum(load.rounds.values())} requests", flush=True)
+    load.finish(ensemble[follower])
+    expected = expected_values(load, leader, follower)
+    for prometheus in servers:
+        prometheus.wait_values("the end of the load", {"count(ephemerals_count == 3 and global_sessions == 3)": 3,
+                                                       "sum(stale_sessions_expired)": 1})
+        prometheus.wait_values("values that differ from the load's", expected)
+        check_histograms(prometheus, ensemble, load)
+    print(f"{len(expected)} values match the load of {7 * sum(load.rounds.values())} requests")
 
-        check_failures(ensemble, servers, leader, follower)
-        for prometheus in servers:
-            prometheus.wait_data("the mark for a new leader", [mark["expr"] for mark in dashboard["annotations"]["list"]])
-    print("ok, with classic and with native histograms")
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    check_failures(ensemble, servers, leader, follower)
+    for prometheus in servers:
+        prometheus.wait_data("the mark for a new leader", [mark["expr"] for mark in dashboard["annotations"]["list"]])

@@ -1,194 +1,120 @@
 """Tests TLS and SASL clients: which are accepted, with which identity, and that rejected clients affect no others.
 
-    tests/py clients.security                          against our server
-    tests/py clients.security --server apache          against Debian's server, to validate the cases themselves
-    tests/py clients.security --case tls_identities    only these
-
-The clients are raw frames over Python's TLS, kazoo, openssl s_client and Debian's zkCli. The key stores and
-certificates come from tests/stores. The tls_load_* cases run the same load through client libraries in several
-languages (tests/clients/tls). A client that is not installed is skipped with a message. The test never sleeps: it waits
-for bytes, a close or a state, with a timeout.
+The clients are raw frames over Python's TLS, kazoo, openssl s_client and Debian's zkCli. The tests `tls_load_*` run the
+same load through client libraries in several languages (tests/clients/tls).
 """
 
-import argparse
 import contextlib
-import hashlib
 import itertools
 import os
-import re
-import shutil
 import socket
 import ssl
 import subprocess
-import sys
-import tempfile
 import time
-import traceback
+
+import pytest
 
 from tests import ROOT
+from tests.clients.credentials import CLIENT_SUBJECT, JAAS, digest_md5, sasl_keys
 from tests.lib import frames
-from tests.lib.frames import CLOSED, OPEN, SILENT, Op
-from tests.lib.servers import JVM_FLAGS, Server, four_letters, free_port, zoo_binary
+from tests.lib.client import NO_AUTH, OK, Client, Gone
+from tests.lib.commands import zoo_server
+from tests.lib.frames import ALL, CLOSED, OPEN, Op, Reader
+from tests.lib.servers import JVM_FLAGS, NETTY_CLASS_PATH
+from tests.lib.tls import PASSWORD, client_context, store, tls_keys
+from tests.lib.wait import wait_for
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-STORES = os.path.join(ROOT, "tests", "stores")
-PASSWORD = "apassword"
+SOURCES = os.path.join(ROOT, "tests", "clients", "tls")
 PATIENCE = 20.0
-NETTY = [f"/usr/share/java/netty-{part}.jar" for part in (
-    "buffer", "codec", "common", "handler", "resolver", "transport", "transport-native-epoll", "transport-native-unix-common")]
-APACHE_CLASS_PATH = ":".join(["/usr/share/java/zookeeper.jar", *NETTY])
-SASL_PROVIDER = {"authProvider.1": "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"}
-JAAS = 'Server { org.apache.zookeeper.server.auth.DigestLoginModule required user_super="top" user_jack="secret" user_root="r"; };'
-CLIENT_SUBJECT = "CN=caf\u00e9 \\#1,1.2.840.113549.1.9.1=#16056140622e63,OU=keepers+UID=7,O=Zoo\\, Inc.,C=DE"
-
-
-def store(name):
-    return os.path.join(STORES, name)
+INVALID_ACL, AUTH_FAILED, SASL_REQUIRED = -114, -115, -124
+AUTH_XID = -4
+TLS_1_2, TLS_1_3 = ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3
+# The settings of Apache's Java client.
+JAVA_TLS = [
+    "zookeeper.client.secure=true", "zookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty",
+    f"zookeeper.ssl.keyStore.location={store('server_keytool.jks')}", f"zookeeper.ssl.keyStore.password={PASSWORD}",
+    f"zookeeper.ssl.trustStore.location={store('trust.jks')}", f"zookeeper.ssl.trustStore.password={PASSWORD}"]
+only_ours = pytest.mark.parametrize("kind", ["zoo"])
 
 
 # --- servers -------------------------------------------------------------------------------------------
 
-@contextlib.contextmanager
-def tls_server(kind, config=None, *, port_unification=False, keys="server_keytool.jks", trust="trust.jks"):
-    """A server with TLS on its `secure_port`."""
-    secure_port = None if port_unification else free_port()
-    keyed = {
-        "serverCnxnFactory": "org.apache.zookeeper.server.NettyServerCnxnFactory",
-        "ssl.keyStore.location": store(keys), "ssl.keyStore.password": PASSWORD,
-        "ssl.trustStore.location": store(trust), "ssl.trustStore.password": PASSWORD,
-        # The longest timeout is short, so that rejections show quickly.
-        "nio.sessionlessCnxnTimeout": "2000",
-    }
-    if port_unification:
-        keyed["client.portUnification"] = "true"
-    else:
-        keyed.update({"secureClientPort": secure_port, "secureClientPortAddress": "127.0.0.1"})
-    with start(kind, {**keyed, **(config or {})}) as server:
-        server.secure_port = secure_port or server.port
-        yield server
+@pytest.fixture
+def start(kind, start_server):
+    """Starts servers of the kind under test. They must survive the test."""
+    servers = []
+
+    def start(config):
+        flags = [f"-D{key}={value}" for key, value in config.items() if key.startswith("java.")]
+        servers.append(start_server(config, kind if kind == "zoo" else f"apache@{NETTY_CLASS_PATH}", jvm_flags=JVM_FLAGS + flags))
+        return servers[-1]
+    yield start
+    assert all(server.alive() for server in servers)
 
 
-@contextlib.contextmanager
-def sasl_server(kind, config=None, jaas=JAAS):
-    with tempfile.NamedTemporaryFile("w", suffix=".conf") as file:
-        file.write(jaas)
-        file.flush()
-        flag = {"java.security.auth.login.config": file.name}
-        with start(kind, {**flag, **SASL_PROVIDER, **(config or {})}, [f"-D{k}={v}" for k, v in flag.items()]) as server:
-            yield server
+@pytest.fixture
+def tls_server(start):
+    # The longest timeout is short, so that rejections show quickly.
+    keys = {"serverCnxnFactory": "org.apache.zookeeper.server.NettyServerCnxnFactory", "nio.sessionlessCnxnTimeout": "2000"}
+    return lambda config=(), **stores: start(keys | tls_keys(**stores) | dict(config))
 
 
-@contextlib.contextmanager
-def start(kind, config, flags=()):
-    kind = f"apache@{APACHE_CLASS_PATH}" if kind == "apache" else kind
-    with Server(kind, config, jvm_flags=[*JVM_FLAGS, *flags]) as server:
-        yield server
-        assert server.alive(), f"the server ended:\n{server.log_tail()}"
+@pytest.fixture
+def sasl_server(start, tmp_path):
+    return lambda config=(), jaas=JAAS: start(sasl_keys(tmp_path, jaas) | dict(config))
 
 
 # --- clients -------------------------------------------------------------------------------------------
 
-def context(certificate=None, version=None):
-    """A client TLS context that verifies the server's name and certificate chain."""
-    made = ssl.create_default_context(cafile=store("ca.pem"))
-    if certificate:
-        made.load_cert_chain(store(certificate))
-    if version:
-        made.minimum_version = made.maximum_version = version
-    return made
+def connect(server, certificate="client.pem", version=None):
+    """A session over TLS."""
+    return Client(server, tls=client_context(certificate, version))
 
 
-class Session:
-    """A session over raw frames, with TLS if `tls` is a context. `opened` is False if the server rejected it."""
-
-    def __init__(self, port, tls=None, timeout=10000):
-        self.opened = False
-        self.xid = 0
-        self.wire = frames.Socket("127.0.0.1", port)
-        if tls is not None:
-            try:
-                self.wire.sock.settimeout(PATIENCE)
-                self.wire.sock = tls.wrap_socket(self.wire.sock, server_hostname="localhost")
-            except (ssl.SSLError, OSError):
-                return
-        self.wire.send(frames.frame(frames.connect_request(timeout=timeout)))
-        answer = self.wire.receive(PATIENCE)
-        self.opened = answer not in (CLOSED, SILENT)
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.wire.close()
-
-    def send(self, op, body=b"", xid=None):
-        if xid is None:
-            self.xid += 1
-            xid = self.xid
-        self.wire.send(frames.frame(frames.request(xid, op, body)))
-        return xid
-
-    def answer(self, op):
-        """(xid, error, fields) of the next frame, or CLOSED."""
-        payload = self.wire.receive(PATIENCE)
-        assert payload != SILENT, "no answer"
-        if payload == CLOSED:
-            return CLOSED
-        (xid, _, err), reader = frames.decode_header(payload)
-        return xid, frames.ERRORS.get(err, err), {name: value for name, _, value in frames.decode_body(op, reader)}
-
-    def ask(self, op, body=b"", xid=None):
-        xid = self.send(op, body, xid)
-        answer = self.answer(op)
-        if answer == CLOSED:
-            return CLOSED, {}
-        assert answer[0] == xid, f"answer to {answer[0]} instead of {xid}"
-        return answer[1:]
-
-    def create(self, path, acls=OPEN, data=b""):
-        return self.ask(Op.CREATE, frames.create_body(path, data, acls, 0))[0]
-
-    def get(self, path):
-        return self.ask(Op.GET_DATA, frames.path_watch(path, False))[0]
-
-    def identities(self):
-        return self.ask(Op.WHO_AM_I)[1]["clientInfo"]
-
-    def sasl(self, token):
-        """(error, token) of one step."""
-        err, fields = self.ask(Op.SASL, frames.buffer(token))
-        return err, fields.get("token")
-
-    def login(self, user, password, **changes):
-        """The outcome of a whole DIGEST-MD5 exchange, as `sasl`."""
-        err, challenge = self.sasl(b"")
-        assert err == "OK" and challenge, (err, challenge)
-        return self.sasl(digest_md5(challenge, user, password, **changes))
+def assert_rejected(server, certificate, version=None):
+    with pytest.raises(Gone):
+        connect(server, certificate, version)
 
 
-def digest_md5(challenge, user, password, authzid=None):
-    """The response of RFC 2831."""
-    realm, nonce = (re.search(rb'%s="([^"]*)"' % key, challenge).group(1) for key in (b"realm", b"nonce"))
-    cnonce, count, uri = b"0123456789abcdef", b"00000001", b"zookeeper/zk-sasl-md5"
-
-    def h(data):
-        return hashlib.md5(data).digest()
-
-    a1 = h(b":".join([user.encode(), realm, password.encode()])) + b":" + nonce + b":" + cnonce
-    if authzid is not None:
-        a1 += b":" + authzid.encode()
-    a2 = b"AUTHENTICATE:" + uri
-    response = h(b":".join([h(a1).hex().encode(), nonce, count, cnonce, b"auth", h(a2).hex().encode()])).hex()
-    extra = f',authzid="{authzid}"' if authzid is not None else ""
-    return (f'charset=utf-8,username="{user}",realm="{realm.decode()}",nonce="{nonce.decode()}",nc={count.decode()},'
-            f'cnonce="{cnonce.decode()}",digest-uri="{uri.decode()}",maxbuf=65536,response={response},qop=auth{extra}').encode()
+def assert_closed(client):
+    with pytest.raises(Gone, match=CLOSED):
+        client.take()
 
 
-def s_client(port, *words, says=b"srvr"):
-    """Sends a four-letter command with openssl s_client. Returns the response and the connection details."""
+def identities(client):
+    return frames.decode_body(Op.WHO_AM_I, Reader(client.ask(Op.WHO_AM_I).body))[0][2]
+
+
+def schemes(client):
+    return [scheme for scheme, _ in identities(client)]
+
+
+def add_auth(client, scheme, credentials=b""):
+    return client.ask(Op.AUTH, frames.auth_body(scheme, credentials), AUTH_XID).err
+
+
+def sasl(client, token):
+    """(error, token) of one step. The error is CLOSED or SILENT if there is no response."""
+    try:
+        _, err, body = client.ask(Op.SASL, frames.buffer(token))
+    except Gone as gone:
+        return str(gone), None
+    return err, Reader(body).buffer() if body else None
+
+
+def login(client, user, password, **changes):
+    """The outcome of a whole DIGEST-MD5 exchange, as `sasl`."""
+    err, challenge = sasl(client, b"")
+    assert err == OK and challenge
+    return sasl(client, digest_md5(challenge, user, password, **changes))
+
+
+def s_client(port, *words):
+    """Sends `srvr` with openssl s_client and a certificate. Returns the response and the connection details."""
     done = subprocess.run(
-        ["openssl", "s_client", "-connect", f"127.0.0.1:{port}", "-CAfile", store("ca.pem"), "-verify_return_error", "-ign_eof", *words],
-        input=says, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=PATIENCE)
+        ["openssl", "s_client", "-connect", f"127.0.0.1:{port}", "-CAfile", store("ca.pem"), "-verify_return_error", "-ign_eof",
+         "-cert", store("client.pem"), "-key", store("client.pem"), *words],
+        input=b"srvr", stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=PATIENCE)
     return done.stdout.decode(errors="replace")
 
 
@@ -207,17 +133,27 @@ def is_closed_soon(sock, seconds=PATIENCE):
     return False
 
 
-def kazoo_client(port, **words):
+@contextlib.contextmanager
+def kazoo_client(port, **options):
     from kazoo.client import KazooClient
-    return KazooClient(f"127.0.0.1:{port}", timeout=10, **words)
+    client = KazooClient(f"127.0.0.1:{port}", **options)
+    try:
+        client.start(PATIENCE)
+        yield client
+    finally:
+        client.stop()
+        client.close()
 
 
-def zkcli(port, lines, *properties, tls=False):
+def kazoo_over_tls(server, **options):
+    return kazoo_client(server.secure_port, use_ssl=True, certfile=store("client.pem"), keyfile=store("client.pem"),
+                        ca=store("ca.pem"), verify_certs=False, **options)
+
+
+def zkcli(port, lines, *properties):
     """What zkCli prints for these lines."""
-    command = ["java", *JVM_FLAGS, *properties, "-cp", APACHE_CLASS_PATH]
-    if tls:
-        command += ["-Dzookeeper.client.secure=true", "-Dzookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty"]
-    command += ["org.apache.zookeeper.ZooKeeperMain", "-waitforconnection", "-server", f"localhost:{port}"]
+    command = ["java", *JVM_FLAGS, *(f"-D{each}" for each in properties), "-cp", NETTY_CLASS_PATH,
+               "org.apache.zookeeper.ZooKeeperMain", "-waitforconnection", "-server", f"localhost:{port}"]
     done = subprocess.run(command, input="\n".join([*lines, "quit", ""]), stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
                           timeout=60, text=True, errors="replace")
     return done.stdout
@@ -225,225 +161,176 @@ def zkcli(port, lines, *properties, tls=False):
 
 # --- TLS -----------------------------------------------------------------------------------------------
 
-def case_tls_identities(kind):
+def test_tls_identities(tls_server):
     """The certificate's subject is the client's identity in ACLs, in whoAmI and as superuser."""
-    config = {"X509AuthenticationProvider.superUser": "CN=self made"}
-    with tls_server(kind, config) as server:
-        with Session(server.secure_port, context("client.pem")) as client:
-            assert client.opened
-            assert ["x509", CLIENT_SUBJECT] in client.identities(), client.identities()
-            assert client.create("/own", [(31, "x509", CLIENT_SUBJECT)]) == "OK"
-            assert client.create("/auth", [(31, "auth", "")]) == "OK"
-            assert client.create("/bad", [(31, "x509", "no name")]) == "INVALIDACL"
-            assert client.get("/own") == client.get("/auth") == "OK"
-            assert client.ask(Op.AUTH, frames.auth_body("x509", b""), xid=-4)[0] == "OK"
-        # kazoo's harness creates X.509 version 1 certificates.
-        with Session(server.secure_port, context("client_v1.pem")) as other:
-            assert ["x509", "CN=client"] in other.identities()
-            assert other.get("/own") == other.get("/auth") == "NOAUTH"
-        with Session(server.secure_port, context("client_self.pem")) as root:
-            assert sorted(root.identities())[-1] == ["x509", "CN=self made"]
-            assert root.get("/own") == "OK", "the superuser has access"
-        with Session(server.port) as plain:
-            assert plain.get("/own") == "NOAUTH"
-            assert plain.ask(Op.AUTH, frames.auth_body("x509", b""), xid=-4)[0] == "AUTHFAILED"
+    server = tls_server({"X509AuthenticationProvider.superUser": "CN=self made"})
+    client = connect(server)
+    assert ["x509", CLIENT_SUBJECT] in identities(client)
+    assert client.create("/own", acls=[(ALL, "x509", CLIENT_SUBJECT)]).err == OK
+    assert client.create("/auth", acls=[(ALL, "auth", "")]).err == OK
+    assert client.create("/bad", acls=[(ALL, "x509", "no name")]).err == INVALID_ACL
+    assert client.get("/own").err == client.get("/auth").err == add_auth(client, "x509") == OK
+    # kazoo's harness creates X.509 version 1 certificates.
+    other = connect(server, "client_v1.pem")
+    assert ["x509", "CN=client"] in identities(other)
+    assert other.get("/own").err == other.get("/auth").err == NO_AUTH
+    root = connect(server, "client_self.pem")
+    assert identities(root)[-1] == ["x509", "CN=self made"]
+    assert root.get("/own").err == OK, "the superuser has access"
+    plain = Client(server)
+    assert (plain.get("/own").err, add_auth(plain, "x509")) == (NO_AUTH, AUTH_FAILED)
 
 
-def case_tls_stores_and_versions(kind):
+@pytest.mark.openssl
+@pytest.mark.parametrize("keys, trust", [("server_keytool.jks", "trust.p12"), ("server.p12", "trust.jks"),
+                                         ("server_encrypted.pem", "trust.pem")])
+def test_tls_stores_and_versions(kind, tls_server, keys, trust):
     """Every store type and both TLS versions, checked with openssl's client."""
     # Java 17 cannot decrypt PEM keys from openssl 3, and Debian's server does not support TLS 1.3.
-    pem = "server.pem" if kind == "apache" else "server_encrypted.pem"
-    for keys, trust in [("server_keytool.jks", "trust.p12"), ("server.p12", "trust.jks"), (pem, "trust.pem")]:
-        with tls_server(kind, keys=keys, trust=trust) as server:
-            versions = ["-tls1_2"] if kind == "apache" else ["-tls1_2", "-tls1_3"]
-            for version in versions:
-                said = s_client(server.secure_port, version, "-cert", store("client.pem"), "-key", store("client.pem"))
-                assert "Zookeeper version: " in said and "Verify return code: 0 (ok)" in said, (keys, version, said[-2000:])
+    server = tls_server(keys=keys.replace("_encrypted", "") if kind == "apache" else keys, trust=trust)
+    for version in ["-tls1_2"] if kind == "apache" else ["-tls1_2", "-tls1_3"]:
+        said = s_client(server.secure_port, version)
+        assert "Zookeeper version: " in said and "Verify return code: 0 (ok)" in said, (version, said[-2000:])
 
 
-def case_tls_refused(kind):
+def test_tls_refused(tls_server):
     """A missing, untrusted or unrequested client certificate, and the enabled TLS versions."""
-    with tls_server(kind) as server:
-        for certificate in [None, "stranger.pem", "client_leaf.pem", "client_expired.pem"]:
-            with Session(server.secure_port, context(certificate)) as client:
-                assert not client.opened, f"{certificate} is let in"
-        with Session(server.secure_port, context("client_middle.pem")) as client:
-            assert client.opened
-    with tls_server(kind, {"ssl.clientAuth": "want"}) as server:
-        with Session(server.secure_port, context()) as client:
-            assert [scheme for scheme, _ in client.identities()] == ["ip"]
-        with Session(server.secure_port, context("stranger.pem")) as client:
-            assert not client.opened
-    with tls_server(kind, {"ssl.clientAuth": "none", "ssl.enabledProtocols": "TLSv1.2"}) as server:
-        with Session(server.secure_port, context(version=ssl.TLSVersion.TLSv1_2)) as client:
-            assert client.opened
-        with Session(server.secure_port, context(version=ssl.TLSVersion.TLSv1_3)) as client:
-            assert not client.opened
+    server = tls_server()
+    for certificate in [None, "stranger.pem", "client_leaf.pem", "client_expired.pem"]:
+        assert_rejected(server, certificate)
+    connect(server, "client_middle.pem")
+    server = tls_server({"ssl.clientAuth": "want"})
+    assert schemes(connect(server, None)) == ["ip"]
+    assert_rejected(server, "stranger.pem")
+    server = tls_server({"ssl.clientAuth": "none", "ssl.enabledProtocols": "TLSv1.2"})
+    connect(server, None, TLS_1_2)
+    assert_rejected(server, None, TLS_1_3)
 
 
-def case_tls_much_data(kind):
+def test_tls_much_data(tls_server):
     """Large znodes and deep pipelines, also to a client that reads slowly; watches; all in order."""
-    with tls_server(kind) as server, Session(server.secure_port, context("client.pem")) as client:
-        data = os.urandom(900_000)
-        assert client.create("/big", data=data) == "OK"
-        err, fields = client.ask(Op.GET_DATA, frames.path_watch("/big", True))
-        assert err == "OK" and fields["data"] == data
-        # Request 36 MB of responses before reading the first.
-        xids = [client.send(Op.GET_DATA, frames.path_watch("/big", False)) for _ in range(40)]
-        for xid in xids:
-            answer = client.answer(Op.GET_DATA)
-            assert answer[0] == xid and answer[2]["data"] == data
-        # Many small writes and reads, with the watch event among them.
-        writes = [client.send(Op.SET_DATA, frames.set_data_body("/big", b"%d" % number, -1)) for number in range(500)]
-        seen = []
-        while len(seen) < len(writes) + 1:
-            payload = client.wire.receive(PATIENCE)
-            assert payload not in (CLOSED, SILENT), payload
-            seen.append(frames.decode_header(payload)[0][0])
-        assert [xid for xid in seen if xid != -1] == writes and seen.count(-1) == 1
+    client, data = connect(tls_server()), os.urandom(900_000)
+    assert client.create("/big", data).err == OK
+    assert Reader(client.ask(Op.GET_DATA, frames.path_watch("/big", True)).body).buffer() == data
+    # Request 36 MB of responses before reading the first.
+    assert all(Reader(body).buffer() == data for _, _, body in client.ask_all(Op.GET_DATA, [frames.path_watch("/big", False)] * 40))
+    # Many small writes, with the watch event among their responses.
+    client.ask_all(Op.SET_DATA, [frames.set_data_body("/big", b"%d" % number, -1) for number in range(500)], window=500)
+    assert len(client.events) == 1
 
 
-def case_tls_neighbours(kind):
-    """Plain text on the TLS port, TLS on the plain port and partial handshakes close only those connections."""
-    limit = {"netty.server.outstandingHandshake.limit": "3"}
-    with tls_server(kind, limit) as server, Session(server.secure_port, context("client.pem"), timeout=20000) as good:
-        def works():
-            assert good.get("/") == "OK"
+def test_tls_neighbours(tls_server):
+    """Plain text on the TLS port and TLS on the plain port close only those connections."""
+    server = tls_server()
+    good = connect(server)
+    for junk in [b"ruok", b"stat", frames.frame(frames.connect_request()), b"GET / HTTP/1.1\r\n\r\n", b"\x16\x03\x01\xff\xff" * 9,
+                 b"\x16\x03\x01\x00\x05hello", bytes(5000), b"\x80\x2e\x01\x03\x01"]:
+        with socket.create_connection((server.host, server.secure_port)) as sock:
+            sock.sendall(junk)
+            assert is_closed_soon(sock), f"{junk[:20]!r} is still connected"
+        assert good.get("/").err == OK
+    with socket.create_connection((server.host, server.port), PATIENCE) as sock, pytest.raises(OSError):
+        client_context().wrap_socket(sock, server_hostname="localhost")
+    assert good.get("/").err == OK
 
-        for junk in [b"ruok", b"stat", frames.frame(frames.connect_request()), b"GET / HTTP/1.1\r\n\r\n", b"\x16\x03\x01\xff\xff" * 9,
-                     b"\x16\x03\x01\x00\x05hello", bytes(5000), b"\x80\x2e\x01\x03\x01"]:
-            with socket.create_connection(("127.0.0.1", server.secure_port)) as sock:
-                sock.sendall(junk)
-                assert is_closed_soon(sock), f"{junk[:20]!r} is still connected"
-            works()
-        with socket.create_connection(("127.0.0.1", server.port)) as sock:
-            sock.settimeout(PATIENCE)
-            try:
-                context().wrap_socket(sock, server_hostname="localhost")
-                raise AssertionError("a TLS handshake on the plain port")
-            except (ssl.SSLError, OSError):
-                pass
-        works()
-        if kind == "apache":
-            return  # Debian's server reads the limit before it knows that the port uses TLS, so it enforces none
-        # Stalled handshakes. Those beyond the limit are closed at once, and the others time out.
-        hello = client_hello()
-        stalled = []
-        deadline = time.monotonic() + PATIENCE
-        # Connect one at a time, because two shards may process simultaneous connections in any order.
-        for part in itertools.cycle([hello[:1], hello[:40], hello[:-1]]):
-            sock = socket.create_connection(("127.0.0.1", server.secure_port))
-            sock.sendall(part)
-            if is_closed_soon(sock, 0.3):
-                sock.close()
-                break
-            stalled.append(sock)
-            assert time.monotonic() < deadline, "the handshake limit is not enforced"
-        stalled = [sock for sock in stalled if not is_closed_soon(sock, 0.05)]
-        assert len(stalled) <= 3, f"{len(stalled)} handshakes go on at once, of 3"
-        works()
-        # An occasional byte does not extend the timeout.
-        begin = time.monotonic()
-        left = list(stalled)
-        while left and time.monotonic() - begin < PATIENCE:
-            for sock in list(left):
-                with contextlib.suppress(OSError):
-                    sock.sendall(b"\x00")
-                if is_closed_soon(sock, 0.05):
-                    left.remove(sock)
-        assert not left, "an incomplete handshake never times out"
-        with Session(server.secure_port, context("client.pem")) as client:
-            assert client.opened, "the slots of stalled handshakes are not released"
-        for sock in stalled:
-            sock.close()
-        works()
+
+@only_ours  # Debian's server reads the limit before it knows that the port uses TLS, so it enforces none.
+def test_tls_stalled_handshakes(tls_server, cleanup):
+    """Handshakes beyond the limit are closed at once, and the others time out."""
+    server = tls_server({"netty.server.outstandingHandshake.limit": "3"})
+    good, hello, stalled = connect(server), client_hello(), []
+    parts = itertools.cycle([hello[:1], hello[:40], hello[:-1]])
+
+    # Connect one at a time, because two shards may process simultaneous connections in any order.
+    def next_is_closed():
+        stalled.append(cleanup.enter_context(socket.create_connection((server.host, server.secure_port))))
+        stalled[-1].sendall(next(parts))
+        return is_closed_soon(stalled[-1], 0.3)
+
+    def survives_a_byte(sock):
+        with contextlib.suppress(OSError):
+            sock.sendall(b"\x00")
+        return not is_closed_soon(sock, 0.05)
+
+    wait_for("the handshake limit is enforced", next_is_closed, PATIENCE, every=0)
+    assert sum(not is_closed_soon(sock, 0.05) for sock in stalled) <= 3
+    assert good.get("/").err == OK
+    # An occasional byte does not extend the timeout.
+    wait_for("the incomplete handshakes time out", lambda: not sum(map(survives_a_byte, stalled)), PATIENCE, every=0)
+    assert connect(server).get("/").err == good.get("/").err == OK
 
 
 def client_hello():
     """The first bytes of a client."""
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-    client = context().wrap_bio(incoming, outgoing, server_hostname="localhost")
+    client = client_context().wrap_bio(incoming, outgoing, server_hostname="localhost")
     with contextlib.suppress(ssl.SSLWantReadError):
         client.do_handshake()
     return outgoing.read()
 
 
-def case_tls_broken_record(kind):
+def test_tls_broken_record(kind, tls_server):
     """A corrupted TLS record while responses are queued closes only that client's connection."""
-    with tls_server(kind) as server, Session(server.secure_port, context("client.pem"), timeout=20000) as good:
-        assert good.create("/big", data=os.urandom(900_000)) == "OK"
-        for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3):
-            if kind == "apache" and version == ssl.TLSVersion.TLSv1_3:
-                continue
-            with Session(server.secure_port, context("client.pem", version)) as broken:
-                # 14 MB of responses exceed the socket buffers, but do not make the server stop reading.
-                for _ in range(16):
-                    broken.send(Op.GET_DATA, frames.path_watch("/big", False))
-                assert good.get("/big") == "OK"
-                # Bypass Python's TLS and send a record with invalid encryption.
-                with socket.socket(fileno=os.dup(broken.wire.sock.fileno())) as raw:
-                    raw.sendall(b"\x17\x03\x03\x00\x20" + bytes(32))
-                    assert good.get("/big") == "OK"
-                    # Let the server write again, in case it still tries to.
-                    assert is_closed_soon(raw), "the connection is still open"
-            assert good.get("/big") == "OK"
-            with Session(server.secure_port, context("client.pem")) as other:
-                assert other.get("/big") == "OK"
+    server = tls_server()
+    good = connect(server)
+    assert good.create("/big", os.urandom(900_000)).err == OK
+    for version in [TLS_1_2] if kind == "apache" else [TLS_1_2, TLS_1_3]:
+        broken = connect(server, version=version)
+        # 14 MB of responses exceed the socket buffers, but do not make the server stop reading.
+        for _ in range(16):
+            broken.push(Op.GET_DATA, frames.path_watch("/big", False))
+        assert good.get("/big").err == OK
+        # Bypass Python's TLS and send a record with invalid encryption.
+        with socket.socket(fileno=os.dup(broken.socket.sock.fileno())) as raw:
+            raw.sendall(b"\x17\x03\x03\x00\x20" + bytes(32))
+            assert good.get("/big").err == OK
+            # Let the server write again, in case it still tries to.
+            assert is_closed_soon(raw)
+        broken.drop()
+        assert good.get("/big").err == connect(server).get("/big").err == OK
 
 
-def case_tls_port_unification(kind):
-    """TLS and plain clients share one port. (Debian's server completes no handshake on such a port.)"""
-    if kind == "apache":
-        return
-    with tls_server(kind, port_unification=True) as server:
-        with Session(server.port) as plain, Session(server.port, context("client.pem")) as secured:
-            assert [scheme for scheme, _ in plain.identities()] == ["ip"]
-            assert sorted(scheme for scheme, _ in secured.identities()) == ["ip", "x509"]
-            assert plain.create("/a") == "OK" and secured.get("/a") == "OK"
-        assert b"Zookeeper version: " in four_letters("127.0.0.1", server.port, b"srvr")
-        assert "Zookeeper version: " in s_client(server.port, "-cert", store("client.pem"), "-key", store("client.pem"))
-        with Session(server.port, context()) as nobody:
-            assert not nobody.opened
+@only_ours  # Debian's server completes no handshake on such a port.
+@pytest.mark.openssl
+def test_tls_port_unification(tls_server):
+    """TLS and plain clients share one port."""
+    server = tls_server({"client.portUnification": "true", "secureClientPort": None, "secureClientPortAddress": None})
+    server.secure_port = server.port
+    plain, secured = Client(server), connect(server)
+    assert (schemes(plain), schemes(secured)) == (["ip"], ["ip", "x509"])
+    assert plain.create("/a").err == secured.get("/a").err == OK
+    assert "Zookeeper version: " in server.four_letters("srvr") and "Zookeeper version: " in s_client(server.port)
+    assert_rejected(server, None)
 
 
-def case_tls_real_clients(kind):
+@pytest.mark.apache
+@pytest.mark.kazoo
+def test_tls_real_clients(tls_server):
     """kazoo and zkCli over TLS."""
-    with tls_server(kind) as server:
-        client = kazoo_client(server.secure_port, use_ssl=True, certfile=store("client.pem"), keyfile=store("client.pem"),
-                              ca=store("ca.pem"), verify_certs=False)
-        client.start(PATIENCE)
+    server = tls_server()
+    with kazoo_over_tls(server) as client:
         client.create("/kazoo", b"over TLS")
         assert client.get("/kazoo")[0] == b"over TLS"
-        client.stop()
-        client.close()
-        said = zkcli(server.secure_port, ["create /java hello", "get /kazoo", "whoami"],
-                     f"-Dzookeeper.ssl.keyStore.location={store('server_keytool.jks')}",
-                     f"-Dzookeeper.ssl.keyStore.password={PASSWORD}",
-                     f"-Dzookeeper.ssl.trustStore.location={store('trust.jks')}",
-                     f"-Dzookeeper.ssl.trustStore.password={PASSWORD}", tls=True)
-        assert "Created /java" in said and "over TLS" in said and "x509: CN=localhost,O=Zoo" in said, said[-3000:]
+    said = zkcli(server.secure_port, ["create /java hello", "get /kazoo", "whoami"], *JAVA_TLS)
+    assert "Created /java" in said and "over TLS" in said and "x509: CN=localhost,O=Zoo" in said, said[-3000:]
 
 
-class Skipped(Exception):
-    """The machine lacks what the case needs."""
-
-
-def put_load(kind, command):
+@pytest.fixture
+def put_load(tls_server):
     """Runs a client's load on a server: large pipelined responses, with watch events among them. The session timeout is
     a minute. So no ping rescues a client that waits for bytes that its TLS library has already buffered."""
-    with tls_server(kind, {"nio.sessionlessCnxnTimeout": "10000"}) as server:
-        words = [word.replace("{address}", f"localhost:{server.secure_port}") for word in command]
-        done = subprocess.run(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=60, text=True, errors="replace")
+    def run(program, *arguments):
+        server = tls_server({"nio.sessionlessCnxnTimeout": "10000"})
+        done = subprocess.run([*program, f"localhost:{server.secure_port}", *arguments], stdout=subprocess.PIPE,
+                              stderr=subprocess.STDOUT, timeout=60, text=True, errors="replace")
         assert done.returncode == 0 and "answers, 20 events" in done.stdout, done.stdout[-3000:]
+    return run
 
 
-def case_tls_load_kazoo(kind):
+@pytest.mark.kazoo
+def test_tls_load_kazoo(tls_server):
     """See put_load."""
-    with tls_server(kind) as server:
-        client = kazoo_client(server.secure_port, use_ssl=True, certfile=store("client.pem"), keyfile=store("client.pem"),
-                              ca=store("ca.pem"), verify_certs=False)
-        client._session_timeout = 60000
-        client.start(PATIENCE)
+    with kazoo_over_tls(tls_server(), timeout=60) as client:
         big = bytes(at % 251 for at in range(400_000))
         client.create("/kazoo", big)
         client.create("/kazoo/watched")
@@ -456,269 +343,179 @@ def case_tls_load_kazoo(kind):
             answers.append(client.get_async("/kazoo"))
             assert written.get(timeout=PATIENCE / 2) and fired.wait(PATIENCE / 2), "an answer or an event is late"
         assert all(answer.get(timeout=PATIENCE)[0] == big for answer in answers)
-        client.stop()
-        client.close()
 
 
-def case_tls_load_c(kind):
-    """See put_load. Apache's C client waits for its socket as kazoo does."""
-    built = subprocess.run([os.path.join(HERE, "tls", "c_client")], capture_output=True, text=True, timeout=180)
-    if built.returncode == 3:
-        raise Skipped(built.stderr.strip())
-    assert built.returncode == 0, built.stderr
-    put_load(kind, [built.stdout.strip(), "{address}", ",".join([store("ca.pem"), store("client.pem"), store("client.pem"), PASSWORD])])
+@pytest.mark.full
+@pytest.mark.apache
+@pytest.mark.libssl
+def test_tls_load_c(put_load):
+    """Apache's C client waits for its socket as kazoo does."""
+    program = subprocess.check_output([f"{SOURCES}/c_client"], text=True).strip()
+    put_load([program], ",".join([store("ca.pem"), store("client.pem"), store("client.pem"), PASSWORD]))
 
 
-def case_tls_load_java(kind):
-    """See put_load. Apache's Java client with Netty."""
-    if not shutil.which("javac"):
-        raise Skipped("no javac (default-jdk-headless)")
-    classes = os.path.join(ROOT, "target", "tls_load")
-    source = os.path.join(HERE, "tls", "Load.java")
-    if not os.path.exists(f"{classes}/Load.class") or os.path.getmtime(source) > os.path.getmtime(f"{classes}/Load.class"):
-        subprocess.run(["javac", "-proc:none", "-implicit:none", "-cp", APACHE_CLASS_PATH, "-d", classes, source], check=True, timeout=60)
-    properties = {
-        "client.secure": "true", "clientCnxnSocket": "org.apache.zookeeper.ClientCnxnSocketNetty",
-        "ssl.keyStore.location": store("server_keytool.jks"), "ssl.keyStore.password": PASSWORD,
-        "ssl.trustStore.location": store("trust.jks"), "ssl.trustStore.password": PASSWORD,
-    }
-    flags = [f"-Dzookeeper.{key}={value}" for key, value in properties.items()]
-    put_load(kind, ["java", "-Xmx256m", "-XX:+UseSerialGC", *flags, "-cp", f"{classes}:{APACHE_CLASS_PATH}", "Load", "{address}"])
+@pytest.mark.full
+@pytest.mark.apache
+@pytest.mark.javac
+def test_tls_load_java(put_load, tmp_path):
+    """Apache's Java client with Netty."""
+    subprocess.check_call(["javac", "-proc:none", "-implicit:none", "-cp", NETTY_CLASS_PATH, "-d", tmp_path, f"{SOURCES}/Load.java"])
+    put_load(["java", "-Xmx256m", "-XX:+UseSerialGC", *(f"-D{each}" for each in JAVA_TLS), "-cp", f"{tmp_path}:{NETTY_CLASS_PATH}", "Load"])
 
 
-def case_tls_load_go(kind):
-    """See put_load. A Go client, with Go's own TLS implementation."""
-    go = os.environ.get("ZOO_GO") or shutil.which("go")
-    library = os.environ.get("ZOO_GOPATH", "/usr/share/gocode")
-    if not go or not os.path.exists(f"{library}/src/github.com/samuel/go-zookeeper"):
-        raise Skipped("no Go client (golang-go, golang-github-samuel-go-zookeeper-dev)")
-    program = os.path.join(ROOT, "target", "tls_load_go")
-    subprocess.run([go, "build", "-o", program, os.path.join(HERE, "tls", "load.go")], check=True, timeout=120,
-                   env={**os.environ, "GO111MODULE": "off", "GOPATH": library, "GOCACHE": f"{program}.cache", "GOFLAGS": ""})
-    put_load(kind, [program, "{address}", store("ca.pem"), store("client.pem")])
+@pytest.mark.full
+@pytest.mark.go_client
+def test_tls_load_go(put_load, tmp_path):
+    """A Go client, with Go's own TLS implementation."""
+    environment = {"GO111MODULE": "off", "GOPATH": "/usr/share/gocode", "GOCACHE": f"{ROOT}/target/tls_load_go.cache", "GOFLAGS": ""}
+    subprocess.check_call(["go", "build", "-o", tmp_path / "load", f"{SOURCES}/load.go"], env=os.environ | environment)
+    put_load([tmp_path / "load"], store("ca.pem"), store("client.pem"))
 
 
-def case_tls_load_rust(kind):
-    """See put_load. A Rust client with rustls. Its build takes minutes, so it runs only if named or already built."""
-    program = os.path.join(ROOT, "target", "tls_load_rust", "debug", "load")
-    if "tls_load_rust" not in sys.argv and not os.path.exists(program):
-        raise Skipped("its build takes minutes: tests/py clients.security --case tls_load_rust")
-    subprocess.run(["cargo", "build", "--locked", "-q", "--target-dir", os.path.join(ROOT, "target", "tls_load_rust")],
-                   cwd=os.path.join(HERE, "tls", "rust"), check=True, timeout=1200)
-    put_load(kind, [program, "{address}", store("ca.pem"), store("client.pem")])
+@pytest.mark.full
+@pytest.mark.cargo
+@pytest.mark.timeout(1800)
+def test_tls_load_rust(put_load):
+    """A Rust client with rustls. Its first build takes minutes."""
+    target = os.path.join(ROOT, "target", "tls_load_rust")
+    subprocess.check_call(["cargo", "build", "--locked", "-q", "--target-dir", target], cwd=f"{SOURCES}/rust")
+    put_load([f"{target}/debug/load"], store("ca.pem"), store("client.pem"))
 
 
-def case_tls_shell(kind):
+def test_tls_shell(tls_server, tmp_path):
     """Our shell and load generator with PEM files and zkCli's properties, and their error for an untrusted server."""
     def ours(*words):
-        done = subprocess.run([zoo_binary(), *words], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60)
+        done = zoo_server(*words, stdin=subprocess.DEVNULL)
         return done.returncode, done.stdout, done.stderr
 
-    with tls_server(kind) as server, tempfile.NamedTemporaryFile("w", suffix=".properties") as file:
-        address = f"localhost:{server.secure_port}"
-        pem = ["--cacert", store("ca.pem"), "--cert", store("client.pem")]
-        assert ours("shell", "-q", *pem, "-server", address, "create", "/shell", "x" * 100_000)[0] == 0
-        file.write("\n".join([
-            "zookeeper.client.secure=true",
-            f"zookeeper.ssl.keyStore.location={store('server_keytool.jks')}", f"zookeeper.ssl.keyStore.password={PASSWORD}",
-            f"zookeeper.ssl.trustStore.location={store('trust.jks')}", f"zookeeper.ssl.trustStore.password={PASSWORD}"]))
-        file.flush()
-        said = ours("shell", "-q", "-client-configuration", file.name, "-server", address, "get", "/shell")
-        assert said == (0, "x" * 100_000 + "\n", ""), (said[0], said[1][:100], said[2])
-        for words, complaint in [
-            (["--cacert", store("ca.pem"), "-server", address], "the server requires a client certificate"),
-            (["--cacert", store("stranger.pem"), "-server", address], "the server's certificate is not trusted"),
-            (["-server", address], "or expect TLS on this port"),
-            ([*pem, "-server", f"localhost:{server.port}"], "the server ended the TLS handshake"),
-        ]:
-            code, _, error = ours("shell", "-q", *words, "ls", "/")
-            assert code == 1 and complaint in error, (words, code, error)
-        code, out, error = ours("bench", "mix", "--hosts", address, *pem, "--duration", "500ms", "--warm-up", "0", "--data", "20000",
-                                "--connections", "4", "--quiet", "--server-stages")
-        assert code == 0, (out, error)
+    server, properties = tls_server(), tmp_path / "client.properties"
+    address = f"localhost:{server.secure_port}"
+    pem = ["--cacert", store("ca.pem"), "--cert", store("client.pem")]
+    assert ours("shell", "-q", *pem, "-server", address, "create", "/shell", "x" * 100_000)[0] == 0
+    properties.write_text("\n".join(JAVA_TLS))
+    said = ours("shell", "-q", "-client-configuration", properties, "-server", address, "get", "/shell")
+    assert said == (0, "x" * 100_000 + "\n", ""), (said[0], said[1][:100], said[2])
+    for words, complaint in [
+        (["--cacert", store("ca.pem"), "-server", address], "the server requires a client certificate"),
+        (["--cacert", store("stranger.pem"), "-server", address], "the server's certificate is not trusted"),
+        (["-server", address], "or expect TLS on this port"),
+        ([*pem, "-server", f"localhost:{server.port}"], "the server ended the TLS handshake"),
+    ]:
+        code, _, error = ours("shell", "-q", *words, "ls", "/")
+        assert code == 1 and complaint in error, (words, code, error)
+    code, out, error = ours("bench", "mix", "--hosts", address, *pem, "--duration", "500ms", "--warm-up", "0", "--data", "20000",
+                            "--connections", "4", "--quiet", "--server-stages")
+    assert code == 0, (out, error)
 
 
 # --- SASL ----------------------------------------------------------------------------------------------
 
-def case_sasl_identities(kind):
+def test_sasl_identities(sasl_server):
     """A client with the right password gets the user's identity, also in ACLs. A user can be superuser."""
-    with sasl_server(kind, {"superUser": "root"}) as server:
-        with Session(server.port) as jack, Session(server.port) as other:
-            err, token = jack.login("jack", "secret")
-            assert err == "OK" and token.startswith(b"rspauth="), (err, token)
-            assert ["sasl", "jack"] in jack.identities()
-            assert jack.create("/jack", [(31, "sasl", "jack")]) == "OK"
-            assert jack.create("/auth", [(31, "auth", "")]) == "OK"
-            assert jack.create("/bad", [(31, "sasl", "a@b@c")]) == "INVALIDACL"
-            assert other.get("/jack") == other.get("/auth") == "NOAUTH"
-            # An authzid does not change the identity.
-            assert other.login("jack", "secret", authzid="super")[0] == "OK"
-            assert ["sasl", "jack"] in other.identities() and other.get("/jack") == "OK"
-        with Session(server.port) as root:
-            assert root.login("root", "r")[0] == "OK"
-            assert root.get("/jack") == "OK"
-            assert ["super", ""] in root.identities(), root.identities()
-        with Session(server.port) as nobody:
-            assert nobody.ask(Op.AUTH, frames.auth_body("sasl", b"jack:secret"), xid=-4)[0] == "AUTHFAILED"
+    server = sasl_server({"superUser": "root"})
+    jack, other, root = Client(server), Client(server), Client(server)
+    err, token = login(jack, "jack", "secret")
+    assert err == OK and token.startswith(b"rspauth=") and ["sasl", "jack"] in identities(jack)
+    assert jack.create("/jack", acls=[(ALL, "sasl", "jack")]).err == OK
+    assert jack.create("/auth", acls=[(ALL, "auth", "")]).err == OK
+    assert jack.create("/bad", acls=[(ALL, "sasl", "a@b@c")]).err == INVALID_ACL
+    assert other.get("/jack").err == other.get("/auth").err == NO_AUTH
+    # An authzid does not change the identity.
+    assert login(other, "jack", "secret", authzid="super")[0] == OK
+    assert ["sasl", "jack"] in identities(other) and other.get("/jack").err == OK
+    assert login(root, "root", "r")[0] == root.get("/jack").err == OK and ["super", ""] in identities(root)
+    assert add_auth(Client(server), "sasl", b"jack:secret") == AUTH_FAILED
 
 
-def case_sasl_refused(kind):
+def test_sasl_refused(kind, sasl_server):
     """Invalid logins get an error and are disconnected. (Debian's server may close before it sends the response.)"""
-    refused = [("AUTHFAILED", None)] + ([(CLOSED, None)] if kind == "apache" else [])
-    with sasl_server(kind) as server:
-        # Debian's server gives an unknown user the previous user's password. Later releases fix this.
-        strangers_password = "strange" if kind == "apache" else "secret"
-        for user, password in [("jack", "wrong"), ("nobody", strangers_password), ("jack", "")]:
-            with Session(server.port) as client:
-                assert client.login(user, password) in refused, user
-                assert client.answer(Op.SASL) == CLOSED
-        with Session(server.port) as client:
-            assert client.sasl(b"")[0] == "OK"
-            assert client.sasl(b"nonsense") in refused
-            assert client.answer(Op.SASL) == CLOSED
-        with Session(server.port) as client:
-            # A connection can log in only once.
-            assert client.login("jack", "secret")[0] == "OK"
-            assert client.sasl(b"") in refused
-            assert client.answer(Op.SASL) == CLOSED
-        with Session(server.port) as client:
-            assert client.sasl(bytes(5000)) in refused
-        with Session(server.port) as client:
-            client.send(Op.SASL, frames.buffer(None))
-            assert client.answer(Op.SASL) == CLOSED
+    refused = [(AUTH_FAILED, None)] + ([(CLOSED, None)] if kind == "apache" else [])
+    server = sasl_server()
+    # Debian's server gives an unknown user the previous user's password. Later releases fix this.
+    for user, password in [("jack", "wrong"), ("nobody", "strange" if kind == "apache" else "secret"), ("jack", "")]:
+        client = Client(server)
+        assert login(client, user, password) in refused, user
+        assert_closed(client)
+    client = Client(server)
+    assert sasl(client, b"")[0] == OK and sasl(client, b"nonsense") in refused
+    assert_closed(client)
+    # A connection can log in only once.
+    client = Client(server)
+    assert login(client, "jack", "secret")[0] == OK and sasl(client, b"") in refused
+    assert_closed(client)
+    assert sasl(Client(server), bytes(5000)) in refused
+    assert sasl(Client(server), None) == (CLOSED, None)
 
 
-def case_sasl_required(kind):
+def test_sasl_required(sasl_server):
     """sessionRequireClientSASLAuth rejects all unauthenticated requests, regardless of allowSaslFailedClients."""
-    config = {"sessionRequireClientSASLAuth": "true", "allowSaslFailedClients": "true"}
-    with sasl_server(kind, config) as server:
-        refused = "SESSIONCLOSEDREQUIRESASLAUTH"
-        with Session(server.port) as client:
-            assert client.get("/") == refused and client.answer(Op.GET_DATA) == CLOSED
-        with Session(server.port) as client:
-            assert client.login("jack", "wrong") == (refused, None) and client.answer(Op.SASL) == CLOSED
-        with Session(server.port) as client:
-            assert client.login("jack", "secret")[0] == "OK" and client.get("/") == "OK"
+    server = sasl_server({"sessionRequireClientSASLAuth": "true", "allowSaslFailedClients": "true"})
+    anonymous, wrong, jack = Client(server), Client(server), Client(server)
+    assert anonymous.get("/").err == SASL_REQUIRED
+    assert_closed(anonymous)
+    assert login(wrong, "jack", "wrong") == (SASL_REQUIRED, None)
+    assert_closed(wrong)
+    assert login(jack, "jack", "secret")[0] == jack.get("/").err == OK
 
 
-def case_sasl_failed_may_stay(kind):
-    with sasl_server(kind, {"allowSaslFailedClients": "true"}) as server, Session(server.port) as client:
-        assert client.login("jack", "wrong") == ("OK", None)
-        assert [scheme for scheme, _ in client.identities()] == ["ip"]
-        assert client.create("/a") == "OK"
+def test_sasl_failed_may_stay(sasl_server):
+    client = Client(sasl_server({"allowSaslFailedClients": "true"}))
+    assert login(client, "jack", "wrong") == (OK, None)
+    assert schemes(client) == ["ip"] and client.create("/a").err == OK
 
 
-def case_sasl_switched_off(kind):
+def test_sasl_switched_off(sasl_server):
     """Without a JAAS section, SASL is off: the response is success without a token."""
-    with sasl_server(kind, jaas="") as server, Session(server.port) as client:
-        assert client.sasl(b"anything") == ("OK", None)
-        assert client.sasl(b"") == ("OK", None)
-        assert client.get("/") == "OK"
+    client = Client(sasl_server(jaas=""))
+    assert sasl(client, b"anything") == sasl(client, b"") == (OK, None)
+    assert client.get("/").err == OK
 
 
-def case_sasl_in_order(kind):
+@only_ours  # Apache answers SASL at once.
+def test_sasl_in_order(sasl_server):
     """SASL responses keep their order among pipelined writes and reads. Requests after a login have its identity, and
-    requests after a rejection get no response. (Apache answers SASL at once.)"""
-    if kind == "apache":
-        return
-    with sasl_server(kind) as server:
-        for _ in range(20):
-            with Session(server.port) as client:
-                err, challenge = client.sasl(b"")
-                assert err == "OK"
-                path = f"/order{time.monotonic_ns()}"
-                sent = [client.send(Op.CREATE, frames.create_body(path, b"", OPEN, 0))]
-                sent += [client.send(Op.SET_DATA, frames.set_data_body(path, b"x", -1)) for _ in range(5)]
-                sent.append(client.send(Op.GET_DATA, frames.path_watch(path, False)))
-                sent.append(client.send(Op.SASL, frames.buffer(digest_md5(challenge, "jack", "secret"))))
-                sent.append(client.send(Op.CREATE, frames.create_body(path + "/own", b"", [(31, "auth", "")], 0)))
-                sent.append(client.send(Op.GET_DATA, frames.path_watch(path + "/own", False)))
-                for xid in sent:
-                    answer = client.answer(Op.PING)
-                    assert answer != CLOSED and answer[:2] == (xid, "OK"), (xid, answer)
-                sent = [client.send(Op.SET_DATA, frames.set_data_body(path, b"y", -1)) for _ in range(5)]
-                sent.append(client.send(Op.SASL, frames.buffer(b"once more")))
-                client.send(Op.SET_DATA, frames.set_data_body(path, b"never", -1))
-                for xid in sent:
-                    answer = client.answer(Op.PING)
-                    assert answer != CLOSED and answer[0] == xid, (xid, answer)
-                assert answer[1] == "AUTHFAILED", answer
-                assert client.answer(Op.PING) == CLOSED
-            with Session(server.port) as client:
-                assert client.ask(Op.GET_DATA, frames.path_watch(path, False))[1]["data"] == b"y"
+    requests after a rejection get no response."""
+    server = sasl_server()
+    for path in (f"/order{number}" for number in range(20)):
+        client = Client(server)
+        err, challenge = sasl(client, b"")
+        assert err == OK
+        requests = [
+            (Op.CREATE, frames.create_body(path, b"", OPEN, 0)), *[(Op.SET_DATA, frames.set_data_body(path, b"x", -1))] * 5,
+            (Op.GET_DATA, frames.path_watch(path, False)), (Op.SASL, frames.buffer(digest_md5(challenge, "jack", "secret"))),
+            (Op.CREATE, frames.create_body(f"{path}/own", b"", [(ALL, "auth", "")], 0)),
+            (Op.GET_DATA, frames.path_watch(f"{path}/own", False))]
+        for request in requests:
+            client.push(*request)
+        assert [client.take().err for _ in requests] == [OK] * len(requests)
+        for request in [*[(Op.SET_DATA, frames.set_data_body(path, b"y", -1))] * 5, (Op.SASL, frames.buffer(b"once more"))]:
+            client.push(*request)
+        with contextlib.suppress(Gone):
+            client.push(Op.SET_DATA, frames.set_data_body(path, b"never", -1))
+        assert [client.take().err for _ in range(6)] == [OK] * 5 + [AUTH_FAILED]
+        assert_closed(client)
+        assert Client(server).get(path).data == b"y"
 
 
-def case_sasl_real_clients(kind):
+@pytest.mark.apache
+@pytest.mark.kazoo
+def test_sasl_real_clients(sasl_server, tmp_path):
     """kazoo both ways, and zkCli."""
     from kazoo.exceptions import AuthFailedError
-    with sasl_server(kind) as server:
-        for words in ({"sasl_options": {"mechanism": "DIGEST-MD5", "username": "jack", "password": "secret"}},
-                      {"auth_data": [("sasl", "jack:secret")]}):
-            client = kazoo_client(server.port, **words)
-            client.start(PATIENCE)
+    server, jack = sasl_server(), {"mechanism": "DIGEST-MD5", "username": "jack", "password": "secret"}
+    for options in ({"sasl_options": jack}, {"auth_data": [("sasl", "jack:secret")]}):
+        with kazoo_client(server.port, **options) as client:
             assert client.exists("/") is not None
-            client.stop()
-            client.close()
-        client = kazoo_client(server.port, sasl_options={"mechanism": "DIGEST-MD5", "username": "jack", "password": "no"})
-        try:
-            client.start(PATIENCE)
-            client.exists("/")
-            raise AssertionError("kazoo is accepted with a wrong password")
-        except AuthFailedError:
-            pass
-        finally:
-            client.stop()
-            client.close()
-        with tempfile.NamedTemporaryFile("w", suffix=".conf") as file:
-            file.write('Client { org.apache.zookeeper.server.auth.DigestLoginModule required username="jack" password="secret"; };')
-            file.flush()
-            said = zkcli(server.port, ["whoami", "create /java x sasl:jack:cdrwa", "get /java"],
-                         f"-Djava.security.auth.login.config={file.name}")
-            assert "sasl: jack" in said and "Created /java" in said, said[-3000:]
+    with pytest.raises(AuthFailedError), kazoo_client(server.port, sasl_options=jack | {"password": "no"}) as client:
+        client.exists("/")
+    jaas = tmp_path / "client.conf"
+    jaas.write_text('Client { org.apache.zookeeper.server.auth.DigestLoginModule required username="jack" password="secret"; };')
+    said = zkcli(server.port, ["whoami", "create /java x sasl:jack:cdrwa", "get /java"], f"java.security.auth.login.config={jaas}")
+    assert "sasl: jack" in said and "Created /java" in said, said[-3000:]
 
 
-def case_both_at_once(kind):
+@only_ours
+def test_both_at_once(tls_server, tmp_path):
     """SASL inside of TLS."""
-    with tempfile.NamedTemporaryFile("w", suffix=".conf") as file:
-        file.write(JAAS)
-        file.flush()
-        key = "java.security.auth.login.config"
-        if kind == "apache":
-            return
-        with tls_server(kind, {key: file.name, **SASL_PROVIDER}) as server:
-            with Session(server.secure_port, context("client_v1.pem")) as client:
-                assert client.login("jack", "secret")[0] == "OK"
-                assert sorted(scheme for scheme, _ in client.identities()) == ["ip", "sasl", "x509"]
-
-
-CASES = {name.removeprefix("case_"): case for name, case in list(globals().items()) if name.startswith("case_")}
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--server", choices=["zoo", "apache"], default="zoo")
-    parser.add_argument("--case", choices=list(CASES), action="append")
-    options = parser.parse_args()
-    wrong = 0
-    skipped = []
-    names = options.case or list(CASES)
-    begin = time.monotonic()
-    for name in names:
-        started = time.monotonic()
-        try:
-            CASES[name](options.server)
-            print(f"ok    {name} {time.monotonic() - started:.1f} s", flush=True)
-        except Skipped as reason:
-            skipped.append(name)
-            # Shown by tests/run.
-            print(f"FIGURE skipped {name}: {reason}", flush=True)
-        except Exception:
-            wrong += 1
-            print(f"WRONG {name}\n{traceback.format_exc()}", flush=True)
-    print(f"FIGURE TLS and SASL against {options.server}: {len(names) - wrong - len(skipped)} of {len(names) - len(skipped)} cases as expected, "
-          f"{time.monotonic() - begin:.0f} s")
-    return 1 if wrong else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    client = connect(tls_server(sasl_keys(tmp_path)), "client_v1.pem")
+    assert login(client, "jack", "secret")[0] == OK and schemes(client) == ["ip", "sasl", "x509"]

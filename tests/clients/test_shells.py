@@ -1,30 +1,28 @@
 """Drives real command line clients against a server: Debian's zkCli (Java), Debian's cli_mt (C), and our shell.
 
-    tests/py clients                          against our server
-    tests/py clients --server apache          against Debian's server, to validate the script itself
-    tests/py clients --client zkcli --client shell --client cli_mt    only these
-
 Each client runs a script. After each input line, its output must match that line's patterns in order. zkCli and our
-shell run the same script, each against a fresh server. The test never sleeps: it waits for output, with a timeout.
+shell run the same script, each against a fresh server.
 """
 
-import argparse
+import contextlib
 import os
 import pty
 import queue
 import re
 import select
+import signal
 import subprocess
-import sys
 import threading
-import time
 
-from tests import ROOT
-from tests.lib.servers import Server, free_port
+import pytest
+
+from tests.lib.commands import zoo_server
+from tests.lib.servers import free_port, zoo_binary
+from tests.lib.wait import WAIT_SECONDS_MAX, wait_for
 
 ZKCLI = "/usr/share/zookeeper/bin/zkCli.sh"
 CLI_MT = "/usr/lib/zookeeper/bin/cli_mt"
-LINE_SECONDS_MAX = 20.0
+ENVIRONMENT = {"JVMFLAGS": "-Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC", "TZ": "UTC", "HOME": "/nonexistent", "TERM": "xterm"}
 ZXID = r"0x[0-9a-f]+"
 DATE = r"\w{3} \w{3} \d\d \d\d:\d\d:\d\d UTC \d{4}"
 
@@ -188,115 +186,103 @@ CLI_MT_SCRIPT = [
     ("quit", ["Quitting"]),
 ]
 
+SHELLS = pytest.mark.parametrize("shell", [pytest.param([ZKCLI], id="zkcli", marks=pytest.mark.apache),
+                                           pytest.param([zoo_binary(), "shell"], id="shell")])
 
-class Client:
-    """A client process with line-based input and output. The output includes standard error."""
 
-    def __init__(self, command, name):
-        self.name = name
-        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                                        env={**os.environ, "JVMFLAGS": "-Xmx128m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC",
-                                             "TZ": "UTC", "HOME": "/nonexistent"})
-        self.lines = queue.Queue()
-        threading.Thread(target=self._read, daemon=True).start()
+@pytest.fixture
+def address(kind, start_server):
+    server = start_server({"extendedTypesEnabled": "true"}, kind)
+    yield server.address
+    assert server.alive()
 
-    def _read(self):
-        for line in self.process.stdout:
-            self.lines.put(line.decode(errors="replace").rstrip("\r\n"))
-        self.lines.put(None)
 
-    def type(self, line):
-        try:
-            self.process.stdin.write(line.encode() + b"\n")
-            self.process.stdin.flush()
-        except BrokenPipeError:
-            pass
+@pytest.fixture
+def spawn(cleanup):
+    """Starts clients, which end with the test."""
+    def start(command, **options):
+        process = subprocess.Popen(command, env=os.environ | ENVIRONMENT, start_new_session=True, **options)
+        # zkCli.sh runs Java as a child.
+        cleanup.callback(lambda: process.poll() is None and os.killpg(process.pid, signal.SIGKILL))
+        return process
+    return start
 
-    def expect(self, patterns):
-        """Returns None if all patterns matched in order. Otherwise returns the missing pattern and the actual
-        output."""
-        deadline = time.monotonic() + LINE_SECONDS_MAX
-        seen = []
-        for pattern in patterns:
-            while True:
-                try:
-                    line = self.lines.get(timeout=max(0.01, deadline - time.monotonic()))
-                except queue.Empty:
-                    return f"no line matched {pattern!r} within {LINE_SECONDS_MAX:.0f} s; output: {seen}"
-                if line is None:
-                    return f"the client exited before a line matched {pattern!r}; output: {seen}"
-                seen.append(line)
+
+def run_script(spawn, command, script, address):
+    client = spawn(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace")
+    output = queue.Queue()
+
+    def read():
+        for line in client.stdout:
+            output.put(line.rstrip("\n"))
+        output.put(None)
+
+    def appears(pattern):
+        with contextlib.suppress(queue.Empty):
+            while (line := output.get(timeout=WAIT_SECONDS_MAX)) is not None:
+                print(line)
                 if re.search(pattern, line):
-                    break
-        return None
+                    return True
+        return False
 
-    def end(self):
-        """Stops the client and returns its exit code."""
-        self.process.stdin.close()
-        try:
-            return self.process.wait(LINE_SECONDS_MAX)
-        except subprocess.TimeoutExpired:
-            self.process.kill()
-            self.process.wait()
-            return "killed: the client did not exit"
-
-
-def run_script(command, name, script, address):
-    """Returns the number of correct lines, and the complaints."""
-    client = Client(command, name)
-    complaints = []
+    threading.Thread(target=read, daemon=True).start()
     for line, patterns in script:
         if line is not None:
-            line = line.replace("{address}", address)
-            client.type(line)
-        complaint = client.expect(patterns)
-        if complaint:
-            complaints.append(f"{name}: {line or '(start)'}: {complaint}")
-            if client.process.poll() is not None:
-                break
-    code = client.end()
-    if code != 0:
-        complaints.append(f"{name}: ended with {code}")
-    return len(script), complaints
+            print(">", line)
+            print(line.replace("{address}", address), file=client.stdin, flush=True)
+        for pattern in patterns:
+            assert appears(pattern), f"after {line!r}"
+    client.stdin.close()
+    assert client.wait(WAIT_SECONDS_MAX) == 0
 
 
-def run_burst(command, begins_at_prompt):
+@SHELLS
+def test_script(spawn, shell, address):
+    run_script(spawn, [*shell, "-server", address], ZKCLI_SCRIPT, address)
+
+
+@pytest.mark.c_client
+def test_cli_mt(spawn, address):
+    run_script(spawn, [CLI_MT, address], CLI_MT_SCRIPT, address)
+
+
+@SHELLS
+def test_single_commands(spawn, shell, address):
+    for words, code, pattern in ZKCLI_ALONE:
+        client = spawn([*shell, "-server", address, *words], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        text = client.communicate(timeout=WAIT_SECONDS_MAX)[0].decode(errors="replace")
+        assert client.returncode == code and re.search(pattern, text, re.MULTILINE), (words, text[-500:])
+
+
+@pytest.mark.parametrize("prompt", [b") 0] ", b""], ids=["at_the_prompt", "at_the_start"])
+def test_burst(spawn, cleanup, address, prompt):
     """Sends many lines at once to our shell on a terminal: as a paste at the prompt, or as a script that does not wait
     for the prompt. The input is longer than one read of the line editor."""
     lines = [f"set /burst {'x' * 50}{number}\nget /burst" for number in range(40)]
-    typed = "\n".join(["create /burst", *lines, "delete /burst", ""]).encode() + b"\x04"
     master, slave = pty.openpty()
-    shell = subprocess.Popen([*command], stdin=slave, stdout=slave, stderr=slave, start_new_session=True,
-                             env={**os.environ, "TERM": "xterm", "HOME": "/nonexistent"})
+    cleanup.callback(os.close, master)
+    shell = spawn([zoo_binary(), "shell", "-server", address], stdin=slave, stdout=slave, stderr=slave)
     os.close(slave)
-    shown = b""
-    deadline = time.monotonic() + LINE_SECONDS_MAX
-    is_typed = False
-    while time.monotonic() < deadline:
-        if not is_typed and (not begins_at_prompt or b") 0] " in shown):
-            os.write(master, typed)
-            is_typed = True
-        if not select.select([master], [], [], 0.1)[0]:
-            continue
+    shown = bytearray()
+
+    def has_ended():
         try:
-            shown += os.read(master, 65536)
+            while select.select([master], [], [], 0)[0]:
+                shown.extend(os.read(master, 65536))
         except OSError:
-            break  # the shell has ended
-    if shell.poll() is None and time.monotonic() >= deadline:
-        shell.kill()
-    code = shell.wait()
-    os.close(master)
+            return True
+        return False
+
+    wait_for("the prompt", lambda: prompt in shown or has_ended())
+    os.write(master, "\n".join(["create /burst", *lines, "delete /burst", "\x04"]).encode())
+    wait_for(lambda: f"the shell ends after {shown[-1000:]}", has_ended)
     # Results have their own lines, unlike echoed input.
     missing = [number for number in range(40) if f"\n{'x' * 50}{number}\r\n".encode() not in shown]
-    if code == 0 and not missing:
-        return 1, []
-    return 1, [f"shell, lines at once {'at the prompt' if begins_at_prompt else 'at the start'}: code {code}, no answers to {missing}, "
-               f"said: {shown[-1000:].decode(errors='replace')}"]
+    assert (shell.wait(), missing) == (0, []), shown[-1000:]
 
 
-def run_as_script(command, address):
+def test_output_for_scripts(address):
     """Checks what scripts rely on: only results on standard output, JSON, and errors that name the server."""
-    complaints = []
     refused = f"127.0.0.1:{free_port()}"
     stat = '"stat":{'
     for server, words, code, out, err in [
@@ -309,55 +295,5 @@ def run_as_script(command, address):
         (refused, ["-q", "ls", "/"], 1, "^$", f"^cannot connect to {refused}: connection refused\n$"),
         (refused, ["-q", "-timeout", "1000", "-waitforconnection", "ls", "/"], 1, "^$", f"^cannot connect to {refused}: connection refused\n$"),
     ]:
-        done = subprocess.run([*command, "-server", server, *words], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60)
-        if done.returncode != code or not re.search(out, done.stdout) or not re.search(err, done.stderr):
-            complaints.append(f"shell {' '.join(words)}: code {done.returncode} (wanted {code}), said: {done.stdout!r} and {done.stderr!r}")
-    return 8, complaints
-
-
-def run_alone(command, name, cases):
-    complaints = []
-    for words, code, pattern in cases:
-        done = subprocess.run([*command, *words], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                              timeout=60, env={**os.environ, "JVMFLAGS": "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"})
-        text = done.stdout.decode(errors="replace")
-        if done.returncode != code or not re.search(pattern, text, re.MULTILINE):
-            complaints.append(f"{name} {' '.join(words)}: code {done.returncode} (wanted {code}), said: {text[-500:]}")
-    return len(cases), complaints
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--server", choices=["zoo", "apache"], default="zoo")
-    parser.add_argument("--client", choices=["zkcli", "cli_mt", "shell"], action="append")
-    options = parser.parse_args()
-    ours = os.environ.get("ZOO_SERVER", os.path.join(ROOT, "target", "release", "zoo-server"))
-    failed = False
-    for name in options.client or ["zkcli", "cli_mt", "shell"]:
-        begin = time.monotonic()
-        # extendedTypesEnabled: for TTL znodes; for Apache it is a system property of the same name.
-        flags = ["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dzookeeper.extendedTypesEnabled=true"]
-        with Server(options.server, {"extendedTypesEnabled": "true"}, jvm_flags=flags) as server:
-            if name == "cli_mt":
-                count, complaints = run_script([CLI_MT, server.address], name, CLI_MT_SCRIPT, server.address)
-            else:
-                command = [ZKCLI] if name == "zkcli" else [ours, "shell"]
-                command += ["-server", server.address]
-                count, complaints = run_script(command, name, ZKCLI_SCRIPT, server.address)
-                more, others = run_alone(command, name, ZKCLI_ALONE)
-                count, complaints = count + more, complaints + others
-                if name == "shell":
-                    for more, others in [run_burst(command, True), run_burst(command, False), run_as_script([ours, "shell"], server.address)]:
-                        count, complaints = count + more, complaints + others
-            if not server.alive():
-                complaints.append(f"the server ended:\n{server.log_tail()}")
-        for complaint in complaints:
-            print(f"WRONG {complaint}")
-        failed |= bool(complaints)
-        print(f"FIGURE {name} against {options.server}: {count - len(complaints)} of {count} lines as expected, "
-              f"{time.monotonic() - begin:.0f} s")
-    return 1 if failed else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+        done = zoo_server("shell", "-server", server, *words, stdin=subprocess.DEVNULL)
+        assert done.returncode == code and re.search(out, done.stdout) and re.search(err, done.stderr), done

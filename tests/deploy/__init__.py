@@ -1,1 +1,1 @@
-"""Tests of the packages in src/deploy, with real container engines, Kubernetes and systemd. They need root."""
+"""Tests of the packages in src/deploy, with real container engines, Kubernetes and systemd."""

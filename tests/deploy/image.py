@@ -1,36 +1,26 @@
 """Builds the container image from the project's Dockerfile, without a registry.
 
     archive = image.build()         # for `docker load -i`, `podman load -i` or `ctr images import`; it contains image.NAME
-    tests/py deploy.image           # the same; prints the path
 
 The image gets the binary in ZOO_SERVER, unless `compiles` is set. mmdebstrap makes the base images from the machine's
 Debian mirror. They and the build's layers are kept in the test environment, so only the first build takes minutes.
 """
 
 import fcntl
-import os
-import subprocess
 import tempfile
 from pathlib import Path
 
-from tests import ROOT
-from tests.deploy.sandbox import Failed, bootstrap_debian, install_debian
+from tests import ROOT, TEST_ENV
+from tests.deploy.sandbox import bootstrap_debian, install_debian, run
 from tests.lib.servers import zoo_binary
 
 NAME = "localhost/zoo-server:test"
-STORE = Path(ROOT, os.environ.get("ZOO_TEST_ENV", "target/test-env"), "images").resolve()
-
-
-def run(*command, cwd=None):
-    done = subprocess.run(command, cwd=cwd, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace")
-    if done.returncode != 0:
-        raise Failed(f"{' '.join(map(str, command))}: exit code {done.returncode}\n{done.stdout}{done.stderr}")
-    return done.stdout.strip()
+STORE = Path(TEST_ENV, "images").resolve()
 
 
 def buildah(*args):
     # With a mount namespace of its own, an interrupted build leaves no mounts.
-    return run("unshare", "--mount", "buildah", "--root", STORE / "layers", "--runroot", STORE / "run", *args)
+    return run("unshare", "--mount", "buildah", "--root", STORE / "layers", "--runroot", STORE / "run", *args).strip()
 
 
 def import_image(name, source):
@@ -62,12 +52,12 @@ def given_binary(folder):
 def compiler(folder):
     """The options of a build that compiles. In place of the image `rust`, it gets this machine's toolchain and crates."""
     (folder / "cargo").mkdir()
-    (folder / "cargo/config.toml").write_text(run("cargo", "vendor", "--locked", folder / "vendor", cwd=ROOT) + "\n")
+    (folder / "cargo/config.toml").write_text(run("cargo", "vendor", "--locked", folder / "vendor", cwd=ROOT))
     container = buildah("from", debian_image("localhost/compiler:1", "gcc", "libc6-dev", "make", "git"))
     path = "/opt/rust/bin:/usr/sbin:/usr/bin:/sbin:/bin"
     buildah("config", f"--env=PATH={path}", f"--env=CARGO_HOME={folder}/cargo", container)
     buildah("commit", "--rm", container, "localhost/rust:1")
-    toolchain = run("rustc", "--print", "sysroot", cwd=ROOT)
+    toolchain = run("rustc", "--print", "sysroot", cwd=ROOT).strip()
     return ["--build-arg=BUILD_IMAGE=localhost/rust:1", f"--volume={toolchain}:/opt/rust:ro", f"--volume={folder}:{folder}"]
 
 
@@ -97,7 +87,3 @@ def build(compiles=False):
         new.replace(archive)
         remove_old_images()
     return str(archive)
-
-
-if __name__ == "__main__":
-    print(build())

@@ -9,8 +9,10 @@ import os
 import ssl
 import urllib.request
 
+from tests import ROOT
 from tests.deploy.sandbox import install_conda, install_debian
 
+CHART = os.path.join(ROOT, "src", "deploy", "helm", "zoo-server")
 ADDRESS = "10.88.0.1"
 # The node's address is outside this range, so a route can cut a pod off from all other pods, but not from the node.
 POD_RANGE = "10.88.0.128/25"

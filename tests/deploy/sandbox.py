@@ -18,9 +18,9 @@ import shutil
 import signal
 import subprocess
 import tempfile
-import time
 
 from tests import ROOT
+from tests.lib import wait
 
 CLONE_NEWNET = 0x40000000
 
@@ -36,7 +36,19 @@ KUBELET_SYSCTLS = {
 
 
 class Failed(Exception):
-    """A command failed, or a condition did not become true in time."""
+    """A command failed."""
+
+
+def output_of(done):
+    """The standard output of a `CompletedProcess`. Raises `Failed` unless it has succeeded."""
+    if done.returncode != 0:
+        raise Failed(f"{' '.join(map(str, done.args))}: exit code {done.returncode}\n{done.stdout}{done.stderr}")
+    return done.stdout
+
+
+def run(*command, **options):
+    """Runs a command outside of any sandbox, and returns its standard output."""
+    return output_of(subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace", **options))
 
 
 def install_debian(*packages):
@@ -62,10 +74,7 @@ def bootstrap_debian(target, *options):
     """Makes a minimal Debian system from this machine's mirror, in a folder or a tar file. `options` go to mmdebstrap."""
     install_debian("mmdebstrap")
     mirrors = subprocess.check_output(["apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian"], text=True)
-    command = ["mmdebstrap", "--variant=minbase", *options, "bookworm", target, mirrors.split()[0]]
-    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace")
-    if done.returncode != 0:
-        raise Failed(f"mmdebstrap: exit code {done.returncode}\n{done.stdout}{done.stderr}")
+    run("mmdebstrap", "--variant=minbase", *options, "bookworm", target, mirrors.split()[0])
 
 
 def install_conda(name, *packages):
@@ -73,8 +82,6 @@ def install_conda(name, *packages):
     prefix = os.path.join(ROOT, "target", "test-tools", name)
     marker, wanted = os.path.join(prefix, "installed"), " ".join(packages)
     if not os.path.exists(marker) or read(marker) != wanted:
-        if not shutil.which("micromamba"):
-            raise Failed(f"cannot install {wanted} from conda-forge: please install micromamba")
         print("installing", wanted, flush=True)
         shutil.rmtree(prefix, ignore_errors=True)
         subprocess.run(["micromamba", "create", "-yq", "-p", prefix, "-c", "conda-forge", *packages], check=True)
@@ -114,8 +121,6 @@ class Sandbox:
         self._spawned = []
 
     def __enter__(self):
-        if os.geteuid() != 0:
-            raise Failed("this test needs root, for namespaces and control groups")
         install_debian("iproute2", "util-linux")
         with contextlib.ExitStack() as undo:
             self.folder = tempfile.mkdtemp(prefix="zoo-box-", dir=os.environ.get("ZOO_TEST_TMP"))
@@ -173,10 +178,7 @@ class Sandbox:
 
     def run(self, *args, **options):
         """Runs a command inside, and returns its standard output. Raises `Failed` unless it succeeds."""
-        done = self.attempt(*args, **options)
-        if done.returncode != 0:
-            raise Failed(f"{' '.join(map(str, args))}: exit code {done.returncode}\n{done.stdout}{done.stderr}")
-        return done.stdout
+        return output_of(self.attempt(*args, **options))
 
     def spawn(self, *args, log, cwd=None):
         """Starts a command inside. Its output goes to the file `log` in `logs`. Signal it with `os.killpg`."""
@@ -187,13 +189,8 @@ class Sandbox:
 
     @staticmethod
     def wait_for(what, condition, seconds=120, pause=0.5):
-        """Returns the first true result of `condition()`. Raises `Failed` if there is none in time."""
-        deadline = time.monotonic() + seconds
-        while not (result := condition()):
-            if time.monotonic() > deadline:
-                raise Failed(f"waited {seconds} s for {what}")
-            time.sleep(pause)
-        return result
+        """`wait.wait_for` with more patience, for conditions that run commands."""
+        return wait.wait_for(what, condition, seconds, pause)
 
     @contextlib.contextmanager
     def network(self):

@@ -1,15 +1,17 @@
-"""Checks the Helm chart without a cluster. `deploy.kubernetes` runs it on one."""
+"""Checks the Helm chart without a cluster. test_kubernetes.py runs it on one."""
 
-import os
 import re
 import subprocess
-import tempfile
 
-from tests import ROOT
-from tests.deploy.node import install_helm
+import pytest
+
+from tests.deploy.marks import ONE_AT_A_TIME
+from tests.deploy.node import CHART, install_helm
+from tests.deploy.sandbox import run
 from tests.lib.servers import zoo_binary
 
-CHART = os.path.join(ROOT, "src", "deploy", "helm", "zoo-server")
+pytestmark = [pytest.mark.full, pytest.mark.micromamba, ONE_AT_A_TIME]
+
 EVERYTHING = (
     "serviceMonitor.enabled=true,serviceMonitor.labels.a=b,prometheusRule.enabled=true,prometheusRule.labels.a=b",
     "podAntiAffinity=required,podLabels.a=b,podAnnotations.a=b,nodeSelector.a=b,priorityClassName=high",
@@ -22,43 +24,48 @@ REFUSED = ("replicaCount=0", "replicas=5", "podAntiAffinity=hard", "config.recon
            "config.leaderServes=false")
 
 
-def output(*command):
-    done = subprocess.run(command, capture_output=True, text=True)
-    assert done.returncode == 0, f"{command}:\n{done.stdout}{done.stderr}"
-    return done.stdout
+@pytest.fixture(scope="module")
+def helm():
+    return install_helm()
 
 
-def main():
-    helm = install_helm()
-    for settings in ([], [f"--set={setting}" for setting in EVERYTHING]):
-        output(helm, "lint", "--strict", CHART, *settings)
-    for setting in REFUSED:
-        done = subprocess.run([helm, "template", CHART, f"--set={setting}"], capture_output=True, text=True)
-        assert done.returncode != 0 and re.match(r"\w+", setting)[0] in done.stderr, f"{setting}: {done.stderr}"
-
-    with tempfile.TemporaryDirectory() as folder:
-        output(helm, "package", CHART, "--destination", folder)
-        (package,) = (os.path.join(folder, name) for name in os.listdir(folder))
-        render = lambda name, *options: output(helm, "template", package, f"--show-only=templates/{name}.yaml", *options)
-
-        version = output(zoo_binary(), "--version").split()[1]
-        assert f'"zoo-server:{version}"' in render("statefulset"), f"the chart's appVersion should be {version}"
-
-        alerts = lambda text: sorted(re.findall(r"alert: (\w+)", text))
-        rules = render("prometheusrule", "--set=prometheusRule.enabled=true")
-        assert alerts(rules) == alerts(output(zoo_binary(), "dashboard", "alerts")), rules
-
-        pod = lambda setting: render("statefulset", f"--set={setting}").partition("  template:")[2]
-        assert pod("replicaCount=1") == pod("replicaCount=5"), "a change of replicaCount would restart the pods"
-        assert pod("config.snapCount=10") != pod("config.snapCount=20"), "a changed zoo.cfg would not restart the pods"
-
-        # Helm reads numbers in a file as floats, and prints large ones with an exponent.
-        values = os.path.join(folder, "values.yaml")
-        with open(values, "w") as file:
-            file.write("config: {jute.maxbuffer: 4194304}")
-        assert "jute.maxbuffer=4194304\n" in render("configmap", "--values", values)
-    print("ok")
+@pytest.fixture(scope="module")
+def render(helm, tmp_path_factory):
+    """Renders one template of the packaged chart."""
+    folder = tmp_path_factory.mktemp("chart")
+    run(helm, "package", CHART, "--destination", folder)
+    (package,) = folder.iterdir()
+    return lambda name, *options: run(helm, "template", package, f"--show-only=templates/{name}.yaml", *options)
 
 
-if __name__ == "__main__":
-    main()
+@pytest.mark.parametrize("settings", [(), EVERYTHING], ids=["defaults", "everything"])
+def test_lint(helm, settings):
+    run(helm, "lint", "--strict", CHART, *(f"--set={setting}" for setting in settings))
+
+
+@pytest.mark.parametrize("setting", REFUSED)
+def test_refused_value(helm, setting):
+    done = subprocess.run([helm, "template", CHART, f"--set={setting}"], capture_output=True, text=True)
+    assert done.returncode != 0 and re.match(r"\w+", setting)[0] in done.stderr
+
+
+def test_app_version(render):
+    version = run(zoo_binary(), "--version").split()[1]
+    assert f'"zoo-server:{version}"' in render("statefulset")
+
+
+def test_alert_rules(render):
+    alerts = lambda text: sorted(re.findall(r"alert: (\w+)", text))
+    assert alerts(render("prometheusrule", "--set=prometheusRule.enabled=true")) == alerts(run(zoo_binary(), "dashboard", "alerts"))
+
+
+def test_which_values_restart_the_pods(render):
+    pod = lambda setting: render("statefulset", f"--set={setting}").partition("  template:")[2]
+    assert pod("replicaCount=1") == pod("replicaCount=5")
+    assert pod("config.snapCount=10") != pod("config.snapCount=20")
+
+
+def test_large_number(render, tmp_path):
+    """Helm reads numbers in a file as floats, and prints large ones with an exponent."""
+    (tmp_path / "values.yaml").write_text("config: {jute.maxbuffer: 4194304}")
+    assert "jute.maxbuffer=4194304\n" in render("configmap", "--values", tmp_path / "values.yaml")

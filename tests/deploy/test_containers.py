@@ -1,28 +1,21 @@
-"""Runs the container image under Docker, podman and gVisor, in a sandbox. None of them allows io_uring. Needs root.
+"""Runs the container image under Docker, podman and gVisor, in a sandbox. None of them allows io_uring."""
 
-    tests/py deploy.containers              all cases, with the binary in ZOO_SERVER
-    tests/py deploy.containers compose      the cases with this word in their names
-    tests/py deploy.containers --compile    the Dockerfile compiles the server, which takes minutes
-"""
-
-import argparse
 import contextlib
 import itertools
 import json
-import logging
 import os
 import re
-import sys
-import time
-import traceback
 
-from kazoo.client import KazooClient
-from kazoo.exceptions import ConnectionLoss, NodeExistsError
+import pytest
 
 from tests import ROOT
 from tests.deploy import image
+from tests.deploy.marks import SANDBOXED
 from tests.deploy.sandbox import Sandbox, install_debian
+from tests.lib.client import OK, Client
 from tests.lib.servers import Server
+
+pytestmark = [*SANDBOXED, pytest.mark.kazoo]
 
 # Debian 12's Docker still allows io_uring. Docker 25 and later reject these calls.
 NO_IO_URING = {
@@ -76,9 +69,11 @@ class Engine:
 
 
 @contextlib.contextmanager
-def kazoo(hosts="127.0.0.1:2181"):
+def kazoo(box, hosts="127.0.0.1:2181"):
+    from kazoo.client import KazooClient
     client = KazooClient(hosts, timeout=30, connection_retry={"max_tries": -1, "max_delay": 1})
-    client.start(SECONDS_MAX)
+    with box.network():
+        client.start(SECONDS_MAX)
     try:
         yield client
     finally:
@@ -88,7 +83,7 @@ def kazoo(hosts="127.0.0.1:2181"):
 
 def serves_kazoo(engine, name):
     assert "epoll" in engine.logs(name), "this test must cover the backend without io_uring"
-    with kazoo() as client:
+    with kazoo(engine.box) as client:
         events = []
         client.create("/app/color", b"blue", makepath=True)
         client.get("/app/color", watch=events.append)
@@ -99,7 +94,35 @@ def serves_kazoo(engine, name):
     assert engine("exec", name, "zkServer.sh", "status").endswith("Mode: standalone")
 
 
-def podman_with_its_defaults(docker):
+def start_docker(box, archive):
+    profile = box.write("seccomp.json", json.dumps(NO_IO_URING))
+    # On new kernels, Debian 12's runsc mistakes the container's network for the machine's, and refuses its own stack there.
+    runsc = box.write("runsc", '#!/bin/sh\nexec runsc --network=host "$@"\n')
+    os.chmod(runsc, 0o755)
+    box.spawn("dockerd", "--data-root", box.path("docker"), "--oom-score-adjust", "0", "--seccomp-profile", profile,
+              "--add-runtime", f"runsc={runsc}", log="dockerd.log")
+    box.wait_for("dockerd", lambda: box.succeeds("docker", "info"))
+    os.symlink(archive, box.path("image.tar"))
+    box.run("docker", "load", "-i", archive)
+    return Engine(box, "docker")
+
+
+@contextlib.contextmanager
+def docker_with_image(name, compiles):
+    install_debian("docker.io", "docker-compose", "iptables", "podman", "crun", "runsc")
+    archive = image.build(compiles)
+    with Sandbox(logs=f"{ROOT}/target/test-logs/{name}") as box:
+        yield start_docker(box, archive)
+
+
+@pytest.fixture(scope="module")
+def docker():
+    """Its image has the binary in ZOO_SERVER."""
+    with docker_with_image("containers", compiles=False) as engine:
+        yield engine
+
+
+def test_podman_with_its_defaults(docker):
     box = docker.box
     podman = Engine(box, "podman", "--root", box.path("podman"), "--runroot", "/run/podman", "--cgroup-manager", "cgroupfs",
                     "--events-backend", "none")
@@ -109,7 +132,7 @@ def podman_with_its_defaults(docker):
         assert podman.user_of_server(name) == "1000:1000"
 
 
-def docker_without_options(docker):
+def test_docker_without_options(docker):
     with docker.server("-p", "2181:2181", "-e", "ZOO_4LW_COMMANDS_WHITELIST=ruok") as name:
         serves_kazoo(docker, name)
         assert docker.user_of_server(name) == "1000:1000"
@@ -124,7 +147,7 @@ def docker_without_options(docker):
         assert docker("run", "--rm", image.NAME, "zkCli.sh", "-server", address, "get", "/app/color") == "green"
 
 
-def read_only_root_with_any_user(docker):
+def test_read_only_root_with_any_user(docker):
     for user, options in (("1000:1000", ["--read-only"]), ("1000:1000", [*LOCKED_DOWN, "--user=zookeeper"]),
                           ("4711:4712", [*LOCKED_DOWN, "--user=4711:4712"]), ("4711:0", ["--user=4711"])):
         with docker.server("-p", "2181:2181", *options) as name:
@@ -132,36 +155,38 @@ def read_only_root_with_any_user(docker):
             assert docker.user_of_server(name) == user
 
 
-def refusals(docker):
+def test_refusals(docker):
     for option, advice in (("-eZOO_ENABLE_AUTH=yes", "ZOO_ENABLE_AUTH"), ("--cap-drop=ALL", "--user 1000:1000")):
         done = docker.attempt("run", "--rm", option, image.NAME)
         assert done.returncode == 2 and advice in done.stderr, done
 
 
-def volumes_of_apache(docker):
+@pytest.mark.apache
+def test_volumes_of_apache(docker):
     """The volumes belong to root, as after a copy. A mounted zoo.cfg overrides the variables."""
     box = docker.box
     data, log = box.path("data"), box.path("datalog")
-    with Server("apache", {"dataDir": data, "dataLogDir": log}) as apache, kazoo(apache.address) as client:
-        client.create("/old", b"from Apache")
+    with Server("apache", {"dataDir": data, "dataLogDir": log}) as apache, Client(apache) as client:
+        assert client.create("/old", b"from Apache").err == OK
     box.run("chmod", "-R", "go-rwx", data, log)
     volumes = ("-p", "2181:2181", "-v", f"{data}:/data", "-v", f"{log}:/datalog")
-    with docker.server(*volumes), kazoo() as client:
+    with docker.server(*volumes), kazoo(box) as client:
         assert client.get("/old")[0] == b"from Apache"
         client.create("/new", b"ours")
     elsewhere = docker.attempt("run", "--rm", "-v", f"{data}:/bitnami/zookeeper/data", image.NAME, "true")
     assert "ignoring the data in /bitnami/zookeeper/data" in elsewhere.stderr, elsewhere
     config = box.write("zoo.cfg", "dataDir=/data\ndataLogDir=/datalog\nclientPort=2181\n4lw.commands.whitelist=conf\ntickTime=1234\n")
-    with docker.server(*volumes, "-v", f"{config}:/conf/zoo.cfg:ro", "-e", "ZOO_TICK_TIME=999"), kazoo() as client:
+    with docker.server(*volumes, "-v", f"{config}:/conf/zoo.cfg:ro", "-e", "ZOO_TICK_TIME=999"), kazoo(box) as client:
         assert client.get("/new")[0] == b"ours" and "tickTime=1234" in client.command(b"conf")
 
 
-def gvisor(docker):
+def test_gvisor(docker):
     with docker.server("--runtime=runsc", "-p", "2181:2181") as name:
         serves_kazoo(docker, name)
 
 
-def compose_survives_its_leader(docker):
+def test_compose_survives_its_leader(docker):
+    from kazoo.exceptions import ConnectionLoss, NodeExistsError
     box = docker.box
     compose = Engine(box, "env", f"ZOO_IMAGE={image.NAME}", "docker-compose", "-p", "zoo", "-f", f"{ROOT}/src/deploy/container/compose.yaml")
     numbers = itertools.count()
@@ -185,7 +210,7 @@ def compose_survives_its_leader(docker):
     def check_every_member():
         box.wait_for("healthy members", are_healthy)
         for port in (2181, 2182, 2183):
-            with kazoo(f"127.0.0.1:{port}") as client:
+            with kazoo(box, f"127.0.0.1:{port}") as client:
                 client.sync("/written")
                 assert sorted(map(int, client.get_children("/written"))) == list(range(40)), port
 
@@ -193,7 +218,7 @@ def compose_survives_its_leader(docker):
         compose("up", "-d")
         members = compose("ps", "-q").split()
         box.wait_for("healthy members", are_healthy)
-        with kazoo("127.0.0.1:2181,127.0.0.1:2182,127.0.0.1:2183") as client:
+        with kazoo(box, "127.0.0.1:2181,127.0.0.1:2182,127.0.0.1:2183") as client:
             client.create("/written")
             client.create("/session", ephemeral=True)
             write(client)
@@ -217,46 +242,7 @@ def compose_survives_its_leader(docker):
         compose("down", "-v")
 
 
-CASES = [podman_with_its_defaults, docker_without_options, read_only_root_with_any_user, refusals, volumes_of_apache, gvisor,
-         compose_survives_its_leader]
-
-
-def start_docker(box, archive):
-    profile = box.write("seccomp.json", json.dumps(NO_IO_URING))
-    # On new kernels, Debian 12's runsc mistakes the container's network for the machine's, and refuses its own stack there.
-    runsc = box.write("runsc", '#!/bin/sh\nexec runsc --network=host "$@"\n')
-    os.chmod(runsc, 0o755)
-    box.spawn("dockerd", "--data-root", box.path("docker"), "--oom-score-adjust", "0", "--seccomp-profile", profile,
-              "--add-runtime", f"runsc={runsc}", log="dockerd.log")
-    box.wait_for("dockerd", lambda: box.succeeds("docker", "info"))
-    os.symlink(archive, box.path("image.tar"))
-    box.run("docker", "load", "-i", archive)
-    return Engine(box, "docker")
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--compile", action="store_true")
-    parser.add_argument("words", nargs="*")
-    options = parser.parse_args()
-    chosen = [case for case in CASES if not options.words or any(word in case.__name__ for word in options.words)]
-    logging.getLogger("kazoo").setLevel(logging.CRITICAL)
-    install_debian("docker.io", "docker-compose", "iptables", "podman", "crun", "runsc")
-    archive = image.build(options.compile)
-    failed = 0
-    with Sandbox(logs=f"{ROOT}/target/test-logs/containers") as box, box.network():
-        docker = start_docker(box, archive)
-        for case in chosen:
-            begin, verdict = time.monotonic(), "ok"
-            try:
-                case(docker)
-            except Exception:  # a case may fail in any way; the others still run
-                traceback.print_exc()
-                failed, verdict = failed + 1, "FAILED"
-            print(f"{case.__name__:34} {verdict} ({time.monotonic() - begin:.1f} s)", flush=True)
-    print(f"{len(chosen) - failed} passed, {failed} failed")
-    return 1 if failed or not chosen else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+@pytest.mark.cargo
+def test_dockerfile_compiles_the_server():
+    with docker_with_image("dockerfile", compiles=True) as docker:
+        test_docker_without_options(docker)

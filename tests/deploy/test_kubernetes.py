@@ -1,14 +1,12 @@
 """Runs the Helm chart on a real Kubernetes node, while a client writes. It takes about 20 minutes.
 
-    tests/py deploy.kubernetes                  all steps
-    tests/py deploy.kubernetes grow shrink      `install`, and then these steps
+Each test is a step. It first brings the release to the size that it needs, unless the previous step has left that size.
 
 The namespace enforces the "restricted" pod security standard, io_uring is forbidden, and DNS is cached for 30 s. After
 every step, each pod must have all acknowledged writes, and there must never have been two leaders. Steps that keep a
 quorum must not interrupt the writes for more than 5 s. The logs go to target/test-logs/kubernetes.
 """
 
-import argparse
 import contextlib
 import glob
 import http.client
@@ -17,28 +15,25 @@ import os
 import pathlib
 import random
 import shutil
-import signal
-import sys
 import threading
 import time
 
+import pytest
+
 from tests import ROOT
 from tests.deploy import image
-from tests.deploy.chart import CHART
-from tests.deploy.node import SECCOMP_PROFILE, Node, install_kubernetes
-from tests.deploy.sandbox import Failed, Sandbox
+from tests.deploy.marks import SANDBOXED
+from tests.deploy.node import CHART, SECCOMP_PROFILE, Node, install_kubernetes
+from tests.deploy.sandbox import Sandbox
 from tests.lib.client import OK, Client, Gone, Refused
+
+pytestmark = [*SANDBOXED, pytest.mark.micromamba]
 
 NAMESPACE = "zoo"
 NAME = "test-zoo-server"
 LOGS = os.path.join(ROOT, "target", "test-logs", "kubernetes")
 GAP_SECONDS_MAX = 5
 WAIT_SECONDS_MAX = 400
-
-
-def check(condition, problem):
-    if not condition:
-        raise Failed(problem)
 
 
 def fetch(address, port, path):
@@ -67,6 +62,8 @@ class Release:
         self.endpoints = []  # The addresses to which kube-proxy would send the clients.
         self.acknowledged = []  # (time, name of the znode)
         self.problems = []
+        self.sizes = []  # The replicaCount of each revision.
+        self.step_start, self.keeps_quorum = time.monotonic(), True
         self.is_over = threading.Event()
         self.threads = [threading.Thread(target=self._repeat, args=(work,))
                         for work in (self._list_pods, self._write, self._compare_leaders)]
@@ -102,10 +99,24 @@ class Release:
         file = self.box.write("values.json", json.dumps(values))
         # After `kubectl scale`, Helm changes the number of pods only by force.
         self.helm("upgrade", "--install", "test", CHART, "--values", file, "--force-conflicts", *options)
+        self.sizes.append(count)
+
+    def rollback(self):
+        self.helm("rollback", "test")
+        self.sizes.append(self.sizes[-2])
+
+    def begin(self, *sizes, keeps_quorum=True):
+        """Begins a step. The latest revisions then have these sizes."""
+        self.step_start, self.keeps_quorum = time.monotonic(), True
+        if self.sizes[-len(sizes):] != list(sizes):
+            for size in sizes:
+                self.upgrade(size)
+                self.settle(size)
+        self.keeps_quorum = keeps_quorum
 
     def wait_for(self, what, condition):
         def is_done():
-            check(not self.problems, "; ".join(self.problems))
+            assert not self.problems, "; ".join(self.problems)
             return condition()
 
         return self.box.wait_for(what, is_done, WAIT_SECONDS_MAX)
@@ -122,7 +133,8 @@ class Release:
         self.kubectl("delete", "pod", "--ignore-not-found", *(f"{NAME}-{ordinal}" for ordinal in ordinals))
 
     def settle(self, voters, pods=None):
-        """Waits until the pods are available and the client writes. Then checks each pod's data and membership."""
+        """Waits until the pods are available and the client writes. Then checks each pod's data and membership,
+        and the writes since the step began."""
         pods = pods or voters
 
         def is_available():
@@ -139,16 +151,15 @@ class Release:
             client = Client(address, 2181)
             client.sync()
             lost = expected - set(client.children("/"))
-            check(not lost, f"pod {ordinal} lacks {len(lost)} acknowledged writes")
+            assert not lost, f"pod {ordinal} lacks {len(lost)} acknowledged writes"
             config = client.get("/zookeeper/config")[1].decode()
             ids = sorted(int(line.split("=")[0].removeprefix("server.")) for line in config.split() if ":participant" in line)
-            check(ids == list(range(1, voters + 1)), f"pod {ordinal} should have {voters} voters:\n{config}")
+            assert ids == list(range(1, voters + 1)), f"pod {ordinal} should have {voters} voters:\n{config}"
             client.end()
-
-    def longest_gap(self, start):
-        """The longest time without an acknowledgment that ended after `start`."""
         times = [at for at, _ in list(self.acknowledged)]
-        return max(later - earlier for earlier, later in zip(times, times[1:]) if later > start)
+        gap = max((later - earlier for earlier, later in zip(times, times[1:]) if later > self.step_start), default=0)
+        print(f"{pods} pods, {len(times)} writes so far, longest gap {gap:.1f} s")
+        assert gap <= GAP_SECONDS_MAX or not self.keeps_quorum
 
     def _repeat(self, work):
         while not self.is_over.wait(0.1):
@@ -193,71 +204,102 @@ class Release:
     def _compare_leaders(self):
         leaders = [address for address in self.pods.values() if leads(health(address))]
         # The pods are asked one after another. Only a first leader that still leads has overlapped with the second.
-        check(len(leaders) < 2 or not leads(health(leaders[0])), f"two leaders: {leaders}")
+        assert len(leaders) < 2 or not leads(health(leaders[0])), f"two leaders: {leaders}"
         self.is_over.wait(0.1)
 
 
-def install(release):
-    release.upgrade(3)
-    release.settle(3)
+@pytest.fixture(scope="module")
+def installed():
+    shutil.rmtree(LOGS, ignore_errors=True)
+    archive, tools = image.build(), install_kubernetes()
+    with Sandbox(logs=LOGS) as box, box.network():
+        node = Node(box, tools)
+        node.load_image(archive)
+        node.add_volumes(12, owner=1000)
+        labels = {"pod-security.kubernetes.io/enforce": "restricted"}
+        node.create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE, "labels": labels}})
+        with Release(node) as release:
+            release.begin(3)
+            yield release
+
+
+@pytest.fixture
+def release(installed, request):
+    """After a failed step, the later ones fail at once instead of waiting for their timeouts."""
+    failed = request.session.testsfailed
+    assert not installed.problems
+    yield installed
+    if request.session.testsfailed > failed:
+        installed.problems.append(f"{request.node.name} has failed")
+
+
+def test_install(release):
     metrics = fetch(release.pods[0], 7000, "/metrics")
-    check("zoo_voters 3" in metrics, "the ServiceMonitor's port lacks the metrics that the alerts use")
-    check('"epoll"' in metrics, "io_uring is not forbidden")
+    assert "zoo_voters 3" in metrics, "the ServiceMonitor's port lacks the metrics that the alerts use"
+    assert '"epoll"' in metrics, "io_uring is not forbidden"
 
 
-def restart(release):
+def test_restart(release):
+    release.begin(3)
     before = release.uids()
     release.kubectl("rollout", "restart", f"statefulset/{NAME}")
     release.settle(3)
-    check(not before & release.uids(), "a pod was not restarted")
+    assert not before & release.uids(), "a pod was not restarted"
 
 
-def grow(release):
+def test_grow(release):
+    release.begin(3)
     before = release.uids()
     release.upgrade(5)
     release.settle(5)
-    check(before < release.uids(), "a change of replicaCount restarted a pod")
+    assert before < release.uids(), "a change of replicaCount restarted a pod"
 
 
-def shrink(release):
+def test_shrink(release):
+    release.begin(5)
     release.upgrade(3)
     release.settle(3)
 
 
-def old_volumes(release):
+def test_old_volumes(release):
     """Grows again, by a rollback."""
-    release.helm("rollback", "test")
+    release.begin(5, 3)
+    release.rollback()
     release.settle(5)
 
 
-def lost_volume(release):
+def test_lost_volume(release):
     """The leader loses its volume. It must rejoin as a voter, although the ensemble has grown since its creation."""
-    voters = len(release.pods)
+    release.begin(5)
     release.delete_with_volumes(release.leader())
-    release.settle(voters)
+    release.settle(5)
 
 
-def lost_first_volume(release):
+def test_lost_first_volume(release):
     """Pod 0 creates new ensembles. It must not do so now."""
+    release.begin(5)
     release.upgrade(3)
     release.delete_with_volumes(0)
     release.settle(3)
 
 
-def kubectl_scale(release):
+def test_kubectl_scale(release):
     """Further pods serve clients, but do not vote."""
+    release.begin(3)
     for pods in (4, 3):
         release.kubectl("scale", f"statefulset/{NAME}", f"--replicas={pods}")
         release.settle(3, pods)
 
 
-def total_restart(release):
+def test_total_restart(release):
+    release.begin(3, keeps_quorum=False)
     release.kubectl("delete", "pods", "-l", "app.kubernetes.io/component=server")
     release.settle(3)
 
 
-def partitioned_growth(release):
+def test_partitioned_growth(release):
     """Grows from one to five while pod 0 is cut off. The four other pods are a majority of five, but must not elect."""
+    release.begin(3)
     release.upgrade(5)
     # Pods 3 and 4 miss their removal, so their volumes still list five voters.
     release.kubectl("scale", f"statefulset/{NAME}", "--replicas=3")
@@ -272,55 +314,17 @@ def partitioned_growth(release):
     # Empty members that take the ensemble for a new one would vote after 2 s. This is time for 100 more writes.
     count = len(release.acknowledged) + 100
     release.wait_for("writes on pod 0", lambda: len(release.acknowledged) > count)
-    check(not any(report["ready"] for report in others()), "a pod serves without pod 0")
+    assert not any(report["ready"] for report in others()), "a pod serves without pod 0"
     release.node.cut_off(release.pods[0], False)
     release.upgrade(5)
     release.settle(5)
 
 
-def reinstall(release):
+def test_reinstall(release):
     """The volumes outlive the release, and list more voters than the new one has."""
+    release.begin(5, keeps_quorum=False)
     release.helm("uninstall", "test")
+    release.sizes.clear()
     release.wait_for("the pods to end", lambda: not release.uids())
     release.upgrade(3)
     release.settle(3)
-
-
-STEPS = (restart, grow, shrink, old_volumes, lost_volume, lost_first_volume, kubectl_scale, total_restart,
-         partitioned_growth, reinstall)
-WITHOUT_QUORUM = (total_restart, reinstall)
-
-
-def run(node, steps):
-    node.add_volumes(12, owner=1000)
-    labels = {"pod-security.kubernetes.io/enforce": "restricted"}
-    node.create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE, "labels": labels}})
-    with Release(node) as release:
-        for step in (install, *steps):
-            start = time.monotonic()
-            step(release)
-            gap = release.longest_gap(start)
-            print(f"FIGURE {step.__name__}: {time.monotonic() - start:.0f} s, longest gap {gap:.1f} s, "
-                  f"{len(release.acknowledged)} writes so far", flush=True)
-            check(gap <= GAP_SECONDS_MAX or step in WITHOUT_QUORUM, f"{step.__name__}: no write for {gap:.1f} s")
-
-
-def main():
-    steps = {step.__name__: step for step in STEPS}
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("steps", nargs="*", default=list(steps), metavar="STEP", help=", ".join(steps))
-    chosen = parser.parse_args().steps
-    if unknown := set(chosen) - set(steps):
-        parser.error(f"no such step: {', '.join(unknown)}")
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
-    shutil.rmtree(LOGS, ignore_errors=True)
-    archive, tools = image.build(), install_kubernetes()
-    with Sandbox(logs=LOGS) as box, box.network():
-        node = Node(box, tools)
-        node.load_image(archive)
-        run(node, [steps[name] for name in chosen])
-    print("ok")
-
-
-if __name__ == "__main__":
-    main()

@@ -1,36 +1,32 @@
-"""Builds the Debian package from the binary in ZOO_SERVER, and checks its contents without installing it.
-
-    tests/py deploy.package
-"""
+"""Builds the Debian package from the binary in ZOO_SERVER, and checks its contents without installing it."""
 
 import gzip
 import os
 import re
-import shlex
-import subprocess
-import sys
-import tempfile
-from pathlib import Path
 
-from tests import ROOT
+import pytest
+
+from tests.deploy.package import build
+from tests.deploy.sandbox import run
 from tests.lib.servers import zoo_binary
 
-BUILD = os.path.join(ROOT, "src", "deploy", "debian", "build")
+pytestmark = [pytest.mark.debhelper, pytest.mark.xdist_group("package")]
 
 
-def run(*command, **options):
-    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, **options)
-    assert done.returncode == 0, f"{shlex.join(map(str, command))}: exit code {done.returncode}\n{done.stdout}{done.stderr}"
-    return done.stdout
+@pytest.fixture(scope="module")
+def package(tmp_path_factory):
+    return build(tmp_path_factory.mktemp("package"))
 
 
-def build(folder, *options):
-    """Returns the path of a new package in `folder`. It is not compressed, to save time."""
-    environment = os.environ | {"DPKG_DEB_COMPRESSOR_TYPE": "none"}
-    return run(BUILD, "--binary", zoo_binary(), "--output", folder, *options, env=environment).strip()
+@pytest.fixture(scope="module")
+def root(package, tmp_path_factory):
+    """The unpacked files."""
+    root = tmp_path_factory.mktemp("root")
+    run("dpkg-deb", "--raw-extract", package, root)
+    return root
 
 
-def check_control(package, root):
+def test_control(package, root):
     def field(name):
         return run("dpkg-deb", "--field", package, name).strip()
 
@@ -42,9 +38,14 @@ def check_control(package, root):
         assert re.match(r"(drwxr-xr-x|-rwxr-xr-x|-rw-r--r--) root/root ", line), line
 
 
-def check_files(root):
+@pytest.mark.apache
+@pytest.mark.c_client
+def test_no_file_of_apache_is_replaced(root):
     theirs = run("dpkg-query", "--listfiles", "zookeeper", "zookeeper-bin").splitlines()
     assert not [path for path in theirs if path.startswith("/") and (root / path[1:]).is_file()]
+
+
+def test_files(root):
     assert len(list(root.glob("**/systemd/system/zoo-server.service"))) == 1
     for script in ("zkServer.sh", "zkCli.sh", "zkCleanup.sh"):
         assert os.access(root / "usr/share/zoo-server/bin" / script, os.X_OK), script
@@ -67,7 +68,7 @@ def commands(*parents):
             yield from commands(*parents, name)
 
 
-def check_manuals_and_completions(root):
+def test_manuals_and_completions(root):
     share = root / "usr/share"
     bash = share / "bash-completion/completions/zoo-server"
     zsh = (share / "zsh/vendor-completions/_zoo-server").read_text()
@@ -82,17 +83,3 @@ def check_manuals_and_completions(root):
         for option in options:
             assert option.replace("-", r"\-") in page and option in offered, (words, option, offered)
             assert option in zsh and f"-l {option[2:]}" in fish, (words, option)
-
-
-def main():
-    with tempfile.TemporaryDirectory(prefix="zoo-test-package-", dir=os.environ.get("ZOO_TEST_TMP")) as folder:
-        package, root = build(folder), Path(folder, "root")
-        run("dpkg-deb", "--raw-extract", package, root)
-        check_control(package, root)
-        check_files(root)
-        check_manuals_and_completions(root)
-    print("ok")
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -1,22 +1,22 @@
 """The Debian package on a machine with systemd as PID 1 (systemd-nspawn). Needs root, and installs its tools.
 
-    tests/py deploy.systemd            all cases
-    tests/py deploy.systemd apache     the cases whose names contain one of the words
-
-Each case boots a new machine. The first run makes their Debian system from this machine's mirror, which takes minutes.
+Each test boots a new machine. The first run makes their Debian system from this machine's mirror, which takes minutes.
 """
 
-import contextlib
 import os
 import re
 import shutil
-import sys
 from pathlib import Path
 
+import pytest
+
 from tests import ROOT
-from tests.admin.cases import run_cases
 from tests.deploy import package
-from tests.deploy.sandbox import Sandbox, bootstrap_debian, install_debian, read
+from tests.deploy.marks import SANDBOXED
+from tests.deploy.sandbox import Sandbox, bootstrap_debian, install_debian, read, run
+from tests.lib.servers import zoo_binary
+
+pytestmark = SANDBOXED
 
 SYSTEM = Path(ROOT, "target", "test-tools", "systemd")
 PACKAGES = Path(ROOT, "target", "test-images", "debian")
@@ -25,6 +25,15 @@ OLD, NEW = "/packages/zoo-server_0.0.1_*.deb", "/packages/zoo-server_0.0.2_*.deb
 INSTALL_APACHE = "dpkg --install --ignore-depends=default-jre /root/zookeeper_*.deb"
 # The limit for `systemd-analyze security`, on its scale from 0 to 10.
 EXPOSURE_MAX = 2.0
+
+
+@pytest.fixture(scope="module")
+def packages():
+    install_debian("debhelper", "build-essential", "lintian", "systemd-container", "procps", "zsh", "fish")
+    shutil.rmtree(PACKAGES, ignore_errors=True)
+    for version in ("0.0.1", "0.0.2"):
+        package.build(PACKAGES, "--version", version)
+    return PACKAGES
 
 
 def make_system():
@@ -99,119 +108,114 @@ class Machine:
             systemctl daemon-reload""")
 
 
-@contextlib.contextmanager
-def machine():
+@pytest.fixture
+def m(packages):
+    """A new machine."""
+    make_system()
     with Sandbox() as box:
-        booted = Machine(box)
-        try:
-            yield booted
-        except Exception:
-            print(booted.attempt("journalctl --no-pager --lines 60 --unit zoo-server --unit zookeeper").stdout)
-            raise
+        machine = Machine(box)
+        yield machine
+        print(machine.attempt("journalctl --no-pager --lines 60 --unit zoo-server --unit zookeeper").stdout)
 
 
-def life_cycle():
+def test_life_cycle(m):
     """The package installs and serves. Its data survives an upgrade, a reboot, a removal and a purge."""
-    with machine() as m:
-        m.run(f"dpkg --install {OLD}")
-        # The server serves as soon as the installation returns.
-        m.run("zoo-server status 127.0.0.1:2181")
-        m.shell("create /kept one")
-        assert m.show("StatusText") == "standalone: the server serves clients"
-        assert m.run(f"ps -o user:16= -p {m.show('MainPID')}") == "zookeeper"
-        assert "Mode: standalone" in m.run("/usr/share/zoo-server/bin/zkServer.sh status")
-        assert "one" in m.run("/usr/share/zoo-server/bin/zkCli.sh get /kept")
-        m.run("runuser -u zookeeper -- /usr/share/zoo-server/bin/zkCleanup.sh -n 3")
-        assert m.run("systemd-analyze verify --man=no zoo-server.service 2>&1") == ""
-        exposure = re.search(r"exposure level .*: ([\d.]+)", m.run("systemd-analyze security zoo-server"))[1]
-        print(f"FIGURE systemd-analyze security: {exposure}")
-        assert float(exposure) <= EXPOSURE_MAX
+    m.run(f"dpkg --install {OLD}")
+    # The server serves as soon as the installation returns.
+    m.run("zoo-server status 127.0.0.1:2181")
+    m.shell("create /kept one")
+    assert m.show("StatusText") == "standalone: the server serves clients"
+    assert m.run(f"ps -o user:16= -p {m.show('MainPID')}") == "zookeeper"
+    assert "Mode: standalone" in m.run("/usr/share/zoo-server/bin/zkServer.sh status")
+    assert "one" in m.run("/usr/share/zoo-server/bin/zkCli.sh get /kept")
+    m.run("runuser -u zookeeper -- /usr/share/zoo-server/bin/zkCleanup.sh -n 3")
+    assert m.run("systemd-analyze verify --man=no zoo-server.service 2>&1") == ""
+    exposure = re.search(r"exposure level .*: ([\d.]+)", m.run("systemd-analyze security zoo-server"))[1]
+    print(f"systemd-analyze security: {exposure}")
+    assert float(exposure) <= EXPOSURE_MAX
 
-        before = m.show("MainPID")
-        m.run(f"echo 4lw.commands.whitelist=conf,srvr >>/etc/zoo-server/zoo.cfg; dpkg --install {NEW}")
-        assert m.show("MainPID") not in (before, "0")
-        assert m.shell("get /kept") == "one"
-        assert "dataDir=" in m.run("exec 3<>/dev/tcp/127.0.0.1/2181; printf conf >&3; cat <&3")
-        m.reboot()
-        assert m.shell("get /kept") == "one"
+    before = m.show("MainPID")
+    m.run(f"echo 4lw.commands.whitelist=conf,srvr >>/etc/zoo-server/zoo.cfg; dpkg --install {NEW}")
+    assert m.show("MainPID") not in (before, "0")
+    assert m.shell("get /kept") == "one"
+    assert "dataDir=" in m.run("exec 3<>/dev/tcp/127.0.0.1/2181; printf conf >&3; cat <&3")
+    m.reboot()
+    assert m.shell("get /kept") == "one"
 
-        m.run("dpkg --remove zoo-server")
-        assert m.attempt("pgrep --exact zoo-server").returncode == 1
-        m.run(f"test -e /etc/zoo-server/zoo.cfg; dpkg --install {NEW}")
-        assert m.shell("get /kept") == "one"
-        assert "was kept" in m.run("dpkg --purge zoo-server")
-        assert m.run("find /etc /usr /var/log -name '*zoo-server*'") == ""
-        m.run(f"dpkg --install {NEW}")
-        assert m.shell("get /kept") == "one"
+    m.run("dpkg --remove zoo-server")
+    assert m.attempt("pgrep --exact zoo-server").returncode == 1
+    m.run(f"test -e /etc/zoo-server/zoo.cfg; dpkg --install {NEW}")
+    assert m.shell("get /kept") == "one"
+    assert "was kept" in m.run("dpkg --purge zoo-server")
+    assert m.run("find /etc /usr /var/log -name '*zoo-server*'") == ""
+    m.run(f"dpkg --install {NEW}")
+    assert m.shell("get /kept") == "one"
 
-        # An upgrade respects the operator's decision.
-        m.run(f"systemctl disable --now zoo-server; dpkg --install {NEW}")
-        assert (m.show("ActiveState"), m.show("UnitFileState"), m.show("Result")) == ("inactive", "disabled", "success")
+    # An upgrade respects the operator's decision.
+    m.run(f"systemctl disable --now zoo-server; dpkg --install {NEW}")
+    assert (m.show("ActiveState"), m.show("UnitFileState"), m.show("Result")) == ("inactive", "disabled", "success")
 
 
-def restarts():
+def test_restarts(m):
     """systemd restarts a frozen or killed server, but not one that needs an operator."""
-    with machine() as m:
-        m.run(f"dpkg --install {NEW}")
-        m.shell("create /kept one")
-        # With this override, a forbidden system call kills the server.
-        m.override("WatchdogSec=5", "SystemCallErrorNumber=")
-        m.run("systemctl restart zoo-server")
-        first = m.show("WatchdogTimestampMonotonic")
-        m.box.wait_for("a keepalive", lambda: m.show("WatchdogTimestampMonotonic") != first)
-        for count, signal in enumerate(("STOP", "KILL"), 1):
-            m.run(f"kill -{signal} {m.show('MainPID')}")
-            m.wait_until("NRestarts", str(count))
-            assert m.shell("get /kept") == "one"
-        assert m.run("journalctl --unit zoo-server").count("Watchdog timeout") == 1
-        for setting, code in (("tickTime=x", "2"), ("dataDir=/srv/forbidden", "3")):
-            m.attempt(f"echo ZOO_SERVER_OPTS=-D{setting} >/etc/default/zoo-server; systemctl restart zoo-server")
-            assert (m.show("ActiveState"), m.show("ExecMainStatus")) == ("failed", code)
+    m.run(f"dpkg --install {NEW}")
+    m.shell("create /kept one")
+    # With this override, a forbidden system call kills the server.
+    m.override("WatchdogSec=5", "SystemCallErrorNumber=")
+    m.run("systemctl restart zoo-server")
+    first = m.show("WatchdogTimestampMonotonic")
+    m.box.wait_for("a keepalive", lambda: m.show("WatchdogTimestampMonotonic") != first)
+    for count, signal in enumerate(("STOP", "KILL"), 1):
+        m.run(f"kill -{signal} {m.show('MainPID')}")
+        m.wait_until("NRestarts", str(count))
+        assert m.shell("get /kept") == "one"
+    assert m.run("journalctl --unit zoo-server").count("Watchdog timeout") == 1
+    for setting, code in (("tickTime=x", "2"), ("dataDir=/srv/forbidden", "3")):
+        m.attempt(f"echo ZOO_SERVER_OPTS=-D{setting} >/etc/default/zoo-server; systemctl restart zoo-server")
+        assert (m.show("ActiveState"), m.show("ExecMainStatus")) == ("failed", code)
 
 
-def data_elsewhere():
+def test_data_elsewhere(m):
     """The hardening never hides a dataDir. Where it forbids writes, the message names the remedy."""
-    with machine() as m:
-        m.run(f"dpkg --install {NEW}")
+    m.run(f"dpkg --install {NEW}")
 
-        def start(folder):
-            m.run(f"install -d -o zookeeper {folder}; echo dataDir={folder} >>/etc/zoo-server/zoo.cfg")
-            return m.attempt("systemctl restart zoo-server").returncode == 0
+    def start(folder):
+        m.run(f"install -d -o zookeeper {folder}; echo dataDir={folder} >>/etc/zoo-server/zoo.cfg")
+        return m.attempt("systemctl restart zoo-server").returncode == 0
 
-        for folder in ("/srv/zk", "/tmp/zk", "/var/tmp/zk", "/dev/shm/zk"):
-            assert start(folder)
-            m.shell(f"create /place {folder}")
-            m.run("systemctl stop zoo-server")
-            assert "/place" in m.run(f"zoo-server log dump {folder}")
-        # The first start must create the files, and the second finds them.
-        for _ in range(2):
-            m.override()
-            assert not start("/home/zk")
-            m.box.wait_for("the advice", lambda: "ReadWritePaths" in m.run(
-                f"journalctl _SYSTEMD_INVOCATION_ID={m.show('InvocationID')}"))
-            m.override("ReadWritePaths=/home/zk")
-            assert start("/home/zk")
+    for folder in ("/srv/zk", "/tmp/zk", "/var/tmp/zk", "/dev/shm/zk"):
+        assert start(folder)
+        m.shell(f"create /place {folder}")
+        m.run("systemctl stop zoo-server")
+        assert "/place" in m.run(f"zoo-server log dump {folder}")
+    # The first start must create the files, and the second finds them.
+    for _ in range(2):
+        m.override()
+        assert not start("/home/zk")
+        m.box.wait_for("the advice", lambda: "ReadWritePaths" in m.run(
+            f"journalctl _SYSTEMD_INVOCATION_ID={m.show('InvocationID')}"))
+        m.override("ReadWritePaths=/home/zk")
+        assert start("/home/zk")
 
 
-def ensemble_member():
+def test_ensemble_member(m):
     """A member starts without a quorum. A reconfiguration survives a restart, whether or not zoo.cfg is writable."""
-    with machine() as m:
-        m.run(f"""dpkg --install {NEW}; systemctl stop zoo-server; rm -r /var/lib/zoo-server/*
-            cd /etc/zoo-server; sed -i /^clientPort/d zoo.cfg
-            printf '%s\\n' reconfigEnabled=true skipACL=yes admin.enableServer=false >>zoo.cfg
-            for i in 1 2; do echo "server.$i=127.0.0.1:288$i:388$i;218$i" >>zoo.cfg; done
-            mkdir /srv/2; cp zoo.cfg /srv/2; echo 2 >/srv/2/myid; echo 1 >/var/lib/zoo-server/myid
-            systemctl start zoo-server""")
-        assert m.show("StatusText") == "the server has no leader"
-        m.run("systemd-run zoo-server run /srv/2/zoo.cfg -DdataDir=/srv/2")
-        for id, folder in ((3, "/var/lib/zoo-server"), (4, "/etc/zoo-server")):
-            line = f"server.{id}=127.0.0.1:288{id}:388{id}:observer"
-            m.box.wait_for("a quorum", lambda: m.show("StatusText").endswith("serves clients"))
-            m.shell(f"reconfig -add '{line};218{id}'")
-            m.box.wait_for("the dynamic file", lambda: m.attempt(f"grep {line} {folder}/zoo.cfg.dynamic.[0-9]*").stdout)
-            assert ("dynamicConfigFile=" in m.run("cat /etc/zoo-server/zoo.cfg")) == (folder == "/etc/zoo-server")
-            m.run("chown zookeeper /etc/zoo-server; systemctl restart zoo-server")
-            assert line in m.shell("config")
+    m.run(f"""dpkg --install {NEW}; systemctl stop zoo-server; rm -r /var/lib/zoo-server/*
+        cd /etc/zoo-server; sed -i /^clientPort/d zoo.cfg
+        printf '%s\\n' reconfigEnabled=true skipACL=yes admin.enableServer=false >>zoo.cfg
+        for i in 1 2; do echo "server.$i=127.0.0.1:288$i:388$i;218$i" >>zoo.cfg; done
+        mkdir /srv/2; cp zoo.cfg /srv/2; echo 2 >/srv/2/myid; echo 1 >/var/lib/zoo-server/myid
+        systemctl start zoo-server""")
+    assert m.show("StatusText") == "the server has no leader"
+    m.run("systemd-run zoo-server run /srv/2/zoo.cfg -DdataDir=/srv/2")
+    for id, folder in ((3, "/var/lib/zoo-server"), (4, "/etc/zoo-server")):
+        line = f"server.{id}=127.0.0.1:288{id}:388{id}:observer"
+        m.box.wait_for("a quorum", lambda: m.show("StatusText").endswith("serves clients"))
+        m.shell(f"reconfig -add '{line};218{id}'")
+        m.box.wait_for("the dynamic file", lambda: m.attempt(f"grep {line} {folder}/zoo.cfg.dynamic.[0-9]*").stdout)
+        assert ("dynamicConfigFile=" in m.run("cat /etc/zoo-server/zoo.cfg")) == (folder == "/etc/zoo-server")
+        m.run("chown zookeeper /etc/zoo-server; systemctl restart zoo-server")
+        assert line in m.shell("config")
 
 
 def guide_commands(task):
@@ -220,64 +224,49 @@ def guide_commands(task):
     return re.search(rf"(?s)## {task}.*?```console\n(.*?)```", guide)[1].replace("$ sudo ", "")
 
 
-def beside_apache():
+def test_beside_apache(m):
     """The installation leaves a running Apache server alone. The guide's commands switch to this server and back."""
-    with machine() as m:
-        m.run(f"""{INSTALL_APACHE}; echo 1 >/etc/zookeeper/conf/myid
-            sed -i 's,^dataDir=.*,dataDir=/var/lib/zookeeper,' /etc/zookeeper/conf/zoo.cfg
-            dpkg --install /root/zookeeperd_*.deb""")
-        m.box.wait_for("Apache ZooKeeper", m.is_apache_serving, seconds=300)
-        assert "stays disabled" in m.run(f"dpkg --install {OLD}")
-        m.shell("create /first apache")
-        m.run(f"dpkg --install {NEW}")
-        assert (m.show("ActiveState"), m.show("UnitFileState")) == ("inactive", "disabled")
+    m.run(f"""{INSTALL_APACHE}; echo 1 >/etc/zookeeper/conf/myid
+        sed -i 's,^dataDir=.*,dataDir=/var/lib/zookeeper,' /etc/zookeeper/conf/zoo.cfg
+        dpkg --install /root/zookeeperd_*.deb""")
+    m.box.wait_for("Apache ZooKeeper", m.is_apache_serving, seconds=300)
+    assert "stays disabled" in m.run(f"dpkg --install {OLD}")
+    m.shell("create /first apache")
+    m.run(f"dpkg --install {NEW}")
+    assert (m.show("ActiveState"), m.show("UnitFileState")) == ("inactive", "disabled")
 
-        # An operator who forgets to stop Apache gets an error, and no import of files that still change.
-        m.run("cp /etc/default/zoo-server /root; echo ZOOCFGDIR=/etc/zookeeper/conf >/etc/default/zoo-server")
-        assert m.attempt("systemctl start zoo-server").returncode != 0
-        m.run("systemctl stop zoo-server; cp /root/zoo-server /etc/default")
-        assert m.run("find /var/lib/zookeeper -path '*/zoo-1*/snapshot.*'") == "" and m.is_apache_serving()
+    # An operator who forgets to stop Apache gets an error, and no import of files that still change.
+    m.run("cp /etc/default/zoo-server /root; echo ZOOCFGDIR=/etc/zookeeper/conf >/etc/default/zoo-server")
+    assert m.attempt("systemctl start zoo-server").returncode != 0
+    m.run("systemctl stop zoo-server; cp /root/zoo-server /etc/default")
+    assert m.run("find /var/lib/zookeeper -path '*/zoo-1*/snapshot.*'") == "" and m.is_apache_serving()
 
-        m.run(guide_commands("Switch from Debian"))
-        assert m.shell("get /first") == "apache" and not m.is_apache_serving()
-        assert "/etc/zookeeper/conf/zoo.cfg" in m.run("/usr/share/zoo-server/bin/zkServer.sh status 2>&1")
-        m.shell("create /second ours")
-        m.reboot()
-        assert m.shell("get /second") == "ours" and not m.is_apache_serving()
+    m.run(guide_commands("Switch from Debian"))
+    assert m.shell("get /first") == "apache" and not m.is_apache_serving()
+    assert "/etc/zookeeper/conf/zoo.cfg" in m.run("/usr/share/zoo-server/bin/zkServer.sh status 2>&1")
+    m.shell("create /second ours")
+    m.reboot()
+    assert m.shell("get /second") == "ours" and not m.is_apache_serving()
 
-        m.run(guide_commands("Switch back"))
-        m.box.wait_for("Apache ZooKeeper", m.is_apache_serving, seconds=300)
-        assert m.shell("get /second") == "ours"
-        m.run("dpkg --purge zoo-server")
-        assert m.is_apache_serving()
+    m.run(guide_commands("Switch back"))
+    m.box.wait_for("Apache ZooKeeper", m.is_apache_serving, seconds=300)
+    assert m.shell("get /second") == "ours"
+    m.run("dpkg --purge zoo-server")
+    assert m.is_apache_serving()
 
 
-def purge_of_apache():
+def test_purge_of_apache(m):
     """Purging the package zookeeper deletes the shared user and its home. This server keeps its data, and starts."""
-    with machine() as m:
-        m.run(f"dpkg --install {NEW}; {INSTALL_APACHE}")
-        m.shell("create /kept one")
-        m.run("systemctl stop zoo-server; dpkg --purge zookeeper; systemctl start zoo-server")
-        assert m.shell("get /kept") == "one"
+    m.run(f"dpkg --install {NEW}; {INSTALL_APACHE}")
+    m.shell("create /kept one")
+    m.run("systemctl stop zoo-server; dpkg --purge zookeeper; systemctl start zoo-server")
+    assert m.shell("get /kept") == "one"
 
 
-def lintian():
+def test_lintian(packages):
     """Debian's checker has no objection, and the shells accept their completions."""
-    file = next(PACKAGES.glob("*_0.0.2_*.deb"))
+    file = next(packages.glob("*_0.0.2_*.deb"))
     uncompressed = "uses-no-compression-for-control-tarball,uses-no-compression-for-data-tarball"
-    package.run("lintian", "--fail-on=error,warning", "--suppress-tags", uncompressed, file)
+    run("lintian", "--fail-on=error,warning", "--suppress-tags", uncompressed, file)
     for shell, check in (("zsh", "-n"), ("fish", "--no-execute")):
-        package.run("bash", "-ec", f'"$0" generate completions {shell} | {shell} {check}', package.zoo_binary())
-
-
-def main():
-    install_debian("debhelper", "build-essential", "lintian", "systemd-container", "procps", "zsh", "fish")
-    make_system()
-    shutil.rmtree(PACKAGES, ignore_errors=True)
-    for version in ("0.0.1", "0.0.2"):
-        package.build(PACKAGES, "--version", version)
-    return run_cases([beside_apache, life_cycle, restarts, data_elsewhere, ensemble_member, purge_of_apache, lintian])
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+        run("bash", "-ec", f'"$0" generate completions {shell} | {shell} {check}', zoo_binary())

@@ -1,32 +1,25 @@
 """Builds the server for systems other than this machine. Needs root and Debian.
 
-    tests/py deploy.toolchains              both cases
-    tests/py deploy.toolchains aarch64      the cases whose name contains this word
-
 The headers and the compiler are only unpacked, into target/toolchains.
 """
 
 import os
 import shlex
-import subprocess
-import sys
 import tempfile
 from pathlib import Path
 
+import pytest
+
 from tests import ROOT
-from tests.admin.cases import run_cases
-from tests.deploy.sandbox import install_debian
+from tests.deploy.marks import INSTALLS
+from tests.deploy.sandbox import install_debian, run
 from tests.lib.client import Client
 from tests.lib.servers import Server
 
+pytestmark = [*INSTALLS, pytest.mark.cargo]
+
 FOLDER = Path(ROOT, "target", "toolchains")
 AARCH64 = "aarch64-unknown-linux-gnu"
-
-
-def run(*command, **options):
-    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, **options)
-    assert done.returncode == 0, f"{command}:\n{done.stdout}{done.stderr[-4000:]}"
-    return done.stdout
 
 
 def unpack(root, packages, *apt_options):
@@ -46,7 +39,7 @@ def unpack(root, packages, *apt_options):
     return root
 
 
-def newest_headers():
+def test_newest_headers():
     """The C code of the dependencies compiles with the headers of Debian unstable."""
     mirror = run("apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian").split()[0]
     with tempfile.TemporaryDirectory() as folder:
@@ -80,7 +73,7 @@ class Emulated(Server):
         return ["qemu-aarch64", "-L", "/usr/aarch64-linux-gnu", binary, "run", self.config_file]
 
 
-def aarch64():
+def test_aarch64():
     """The server compiles for aarch64, and keeps its data through a crash under emulation."""
     install_debian("gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross", "qemu-user")
     environment = os.environ | aarch64_compiler() | {
@@ -88,14 +81,10 @@ def aarch64():
         "CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER": "aarch64-linux-gnu-gcc"}
     run("cargo", "build", "--locked", "--target", AARCH64, cwd=ROOT, env=environment)
     with Emulated("zoo") as server:
-        client = Client(server.host, server.port)
+        client = Client(server)
         for number in range(200):
             assert client.create(f"/{number}", b"%d" % number) == (0, f"/{number}")
         server.kill()
         server.start()
-        client = Client(server.host, server.port)
+        client = Client(server)
         assert [client.get(f"/{number}")[1] for number in range(200)] == [b"%d" % number for number in range(200)]
-
-
-if __name__ == "__main__":
-    sys.exit(run_cases([newest_headers, aarch64]))

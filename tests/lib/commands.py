@@ -1,6 +1,8 @@
 """Runs the subcommands of `zoo-server`."""
 
+import contextlib
 import json
+import os
 import subprocess
 
 from tests.lib.servers import launched, zoo_binary
@@ -22,3 +24,13 @@ def status(*addresses, options=(), timeout_ms=30_000):
     assert done.returncode == EXIT_CODES[output["verdict"]], done
     assert [server["address"] for server in output["servers"]] == list(addresses), output
     return output
+
+
+def private_loopback():
+    """A command prefix for a network namespace, in which the default ports are free. It is empty if the system forbids that."""
+    user = [] if os.geteuid() == 0 else ["--map-root-user"]
+    prefix = ["unshare", *user, "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
+    with contextlib.suppress(FileNotFoundError):
+        if subprocess.run([*prefix, "true"], capture_output=True).returncode == 0:
+            return prefix
+    return []

@@ -11,6 +11,8 @@ All values are big-endian. None as a string or buffer is sent as length -1. Deco
 value) in wire order. `kind` selects how the value is compared: "zxid", "time", "session" or "plain".
 """
 
+import base64
+import hashlib
 import socket
 import struct
 import time
@@ -104,6 +106,11 @@ def vector(values, write):
 def acl(entry):
     perms, scheme, identity = entry
     return i32(perms) + string(scheme) + string(identity)
+
+
+def digest_id(credentials):
+    """The id that the scheme `digest` gives to "user:password"."""
+    return credentials.split(":")[0] + ":" + base64.b64encode(hashlib.sha1(credentials.encode()).digest()).decode()
 
 
 def frame(payload):

@@ -37,6 +37,9 @@ from tests.lib.client import OK, Client
 from tests.lib.wait import WAIT_SECONDS_MAX, wait_for
 
 APACHE_CLASS_PATH = "/usr/share/java/zookeeper.jar"
+# Debian's zookeeper.jar names only a part of the jars that Netty needs.
+NETTY_CLASS_PATH = ":".join([APACHE_CLASS_PATH, *(f"/usr/share/java/netty-{part}.jar" for part in (
+    "buffer", "codec", "common", "handler", "resolver", "transport", "transport-native-epoll", "transport-native-unix-common"))])
 APACHE_MAIN = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
 # A small heap and only the first JIT compiler: several servers share a small machine, and startup time matters.
 JVM_FLAGS = ["-Xmx512m", "-Xms64m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto"]
@@ -74,19 +77,24 @@ def claim(name):
     return True
 
 
+def claim_port(port):
+    """Claims a loopback port. Returns False if it is claimed or in use."""
+    if not claim(f"port-{port}"):
+        return False
+    with socket.socket() as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind(("127.0.0.1", port))
+        except OSError:
+            return False
+    return True
+
+
 def free_port():
     """Claims an unused loopback port above 20000 and outside the ephemeral range."""
     first, last = map(int, os.environ.get("ZOO_TEST_PORTS", "20001-32000").split("-"))
     for _ in range(1000):
-        port = random.randint(first, last)
-        if not claim(f"port-{port}"):
-            continue
-        with socket.socket() as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
+        if claim_port(port := random.randint(first, last)):
             return port
     raise RuntimeError("no free port found")
 

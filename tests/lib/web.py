@@ -43,3 +43,8 @@ def fetch(server, path, method="GET", *, headers=None, body=None, port=None, tls
         return Response(response.status, response.headers, response.read())
     finally:
         connection.close()
+
+
+def command(server, name, method="GET", **options):
+    """Sends an admin command. `name` may end with a query."""
+    return fetch(server, f"/commands/{name}", method, timeout=120.0, **options)

@@ -1,13 +1,9 @@
 """Runs `zoo-server bench` against both servers, and checks its report in a browser.
 
-    tests/py report                     every workload against Apache's server; two runs against ours, the page in Chromium
-    tests/py report --screenshot FILE   also a picture of the page, for a person to look at
-
 The page must show a non-empty plot for each run, raise no errors, and be self-contained. It must contain no URL, and
-the browser's network log must show no request from it.
+the browser's network log must show no request from it. ZOO_TEST_SCREENSHOT names a file for a picture of the page.
 """
 
-import argparse
 import html.parser
 import json
 import os
@@ -15,10 +11,11 @@ import re
 import subprocess
 import tempfile
 
-from tests import ROOT
+import pytest
+
+from tests.lib.commands import zoo_server
 from tests.lib.servers import Server
 
-BINARY = os.environ.get("ZOO_SERVER", os.path.join(ROOT, "target", "release", "zoo-server"))
 WORKLOADS = ["get", "set", "create", "delete", "exists", "children", "mix", "multi", "ephemeral", "session", "watch", "connect"]
 SECONDS_MAX = 120
 # These flags turn off the browser's own network traffic.
@@ -30,29 +27,33 @@ NAME = 'ours </script><b onload="x">&amp; 2'
 
 
 def bench(*words):
-    done = subprocess.run([BINARY, "bench", *words], capture_output=True, text=True, timeout=SECONDS_MAX)
-    assert done.returncode == 0, f"bench {' '.join(words)} ended with {done.returncode}:\n{done.stdout}{done.stderr}"
-    return done.stdout
+    done = zoo_server("bench", *words)
+    assert done.returncode == 0, done
 
 
-def against_apache():
-    """Runs each workload in a closed loop and at a fixed rate. The load generator checks every response."""
+@pytest.fixture(scope="module")
+def apache():
     with Server("apache", {"maxClientCnxns": 0}) as server:
-        for workload in WORKLOADS:
-            few = ["--hosts", server.address, "--duration", "500ms", "--warm-up", "200ms", "--keys", "300", "--watchers", "20",
-                   "--connections", "8", "--quiet"]
-            bench(workload, *few)
-            bench(workload, *few, "--rate", "200", "--server-stages")
-        print(f"{len(WORKLOADS)} workloads against Apache's server: every answer good")
+        yield server
 
 
-def two_runs(folder):
+@pytest.mark.apache
+@pytest.mark.xdist_group("bench")
+@pytest.mark.parametrize("workload", [pytest.param(name, marks=() if name in ("mix", "watch") else pytest.mark.full) for name in WORKLOADS])
+def test_bench_against_apache(apache, workload):
+    """Runs the workload in a closed loop and at a fixed rate. The load generator checks every response."""
+    few = ["--hosts", apache.address, "--duration", "500ms", "--warm-up", "200ms", "--keys", "300", "--watchers", "20",
+           "--connections", "8", "--quiet"]
+    bench(workload, *few)
+    bench(workload, *few, "--rate", "200", "--server-stages")
+
+
+def two_runs(server, folder):
     """Makes two short runs against our server, and returns their result files."""
     files = [os.path.join(folder, f"{name}.json") for name in ("closed", "paced")]
-    with Server("zoo", {"maxClientCnxns": 0}) as server:
-        few = ["--hosts", server.address, "--duration", "3s", "--warm-up", "500ms", "--quiet"]
-        bench("mix", *few, "--name", NAME, "--json", files[0], "--hgrm", os.path.join(folder, "closed"))
-        bench("mix", *few, "--rate", "500", "--name", "at a rate", "--json", files[1], "--server-stages")
+    few = ["--hosts", server.address, "--duration", "3s", "--warm-up", "500ms", "--quiet"]
+    bench("mix", *few, "--name", NAME, "--json", files[0], "--hgrm", os.path.join(folder, "closed"))
+    bench("mix", *few, "--rate", "500", "--name", "at a rate", "--json", files[1], "--server-stages")
     for file in files:
         with open(file) as text:
             run = json.load(text)
@@ -107,14 +108,15 @@ def requests_of_page(net_log):
             if event.get("initiator") == "null" and not event.get("url", "file:").startswith(("file:", "data:"))}
 
 
-def check_page(page, folder, screenshot):
-    with open(page) as text:
-        source = text.read()
-    addresses = re.findall(r"(?:https?|wss?|ftp):|//[a-z0-9-]+\.[a-z]", source)
+@pytest.mark.chromium
+def test_report_page(start_server, tmp_path):
+    page = tmp_path / "report.html"
+    bench("report", *two_runs(start_server({"maxClientCnxns": 0}), tmp_path), "-o", page, "--title", "A <test> & more")
+    addresses = re.findall(r"(?:https?|wss?|ftp):|//[a-z0-9-]+\.[a-z]", page.read_text())
     assert not addresses, f"the page contains URLs: {addresses}"
 
-    net_log = os.path.join(folder, "net.json")
-    dom, said = browse(page, folder, "--enable-logging=stderr", f"--log-net-log={net_log}", "--dump-dom")
+    net_log = os.path.join(tmp_path, "net.json")
+    dom, said = browse(page, tmp_path, "--enable-logging=stderr", f"--log-net-log={net_log}", "--dump-dom")
     assert "CONSOLE" not in said, f"the page logged messages:\n{said}"
     shown = Page()
     shown.feed(dom)
@@ -136,28 +138,10 @@ def check_page(page, folder, screenshot):
     asked = requests_of_page(net_log)
     assert not asked, f"the page has made requests: {asked}"
     # Check that the network log would show a request.
-    stranger = os.path.join(folder, "stranger.html")
+    stranger = os.path.join(tmp_path, "stranger.html")
     with open(stranger, "w") as text:
         text.write('<img src="http://127.0.0.1:9/x.png">')
-    browse(stranger, folder, f"--log-net-log={net_log}", "--dump-dom")
+    browse(stranger, tmp_path, f"--log-net-log={net_log}", "--dump-dom")
     assert requests_of_page(net_log) == {"http://127.0.0.1:9/x.png"}, requests_of_page(net_log)
-    print("the page shows both runs in three plots, and made no request")
-    if screenshot:
-        browse(page, folder, f"--screenshot={os.path.abspath(screenshot)}")
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--screenshot", metavar="FILE")
-    parser.add_argument("--skip-apache", action="store_true")
-    options = parser.parse_args()
-    if not options.skip_apache:
-        against_apache()
-    with tempfile.TemporaryDirectory(prefix="zoo-report-") as folder:
-        page = os.path.join(folder, "report.html")
-        bench("report", *two_runs(folder), "-o", page, "--title", "A <test> & more")
-        check_page(page, folder, options.screenshot)
-
-
-if __name__ == "__main__":
-    main()
+    if screenshot := os.environ.get("ZOO_TEST_SCREENSHOT"):
+        browse(page, tmp_path, f"--screenshot={os.path.abspath(screenshot)}")

@@ -1,6 +1,6 @@
 //! A Grafana dashboard and Prometheus alert rules for the metrics of [`super::prometheus`].
 //!
-//! Both treat servers with the same `job` and `namespace` labels as one ensemble. `tests/admin/prometheus.py` runs
+//! Both treat servers with the same `job` and `namespace` labels as one ensemble. `tests/admin/test_prometheus.py` runs
 //! every query on a real Prometheus, with classic and with native histograms.
 
 mod grafana;

@@ -1,7 +1,7 @@
 //! Tests of the audit log: its line format, the order of its records, its memory limits and write errors.
 //!
-//! They cover cases that a real server cannot produce on demand. `tests/admin/audit.py` compares a real server's audit
-//! lines with Apache's.
+//! They cover cases that a real server cannot produce on demand. `tests/admin/test_audit.py` compares a real server's
+//! audit lines with Apache's.
 
 use std::io;
 use std::sync::{Arc, Mutex};

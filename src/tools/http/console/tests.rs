@@ -1,7 +1,7 @@
 //! Tests of the web console's metric history, health verdicts, probes of other members, access rules and logins.
 //!
-//! These are unit tests because the end-to-end test, `tests/admin/console.py`, cannot cover this logic. It would need
-//! several machines, many addresses or hours of run time.
+//! These are unit tests because the end-to-end test, `tests/admin/test_console.py`, cannot cover this logic. It would
+//! need several machines, many addresses or hours of run time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! Generates the same load as `put_load` in `tests/py clients.security`, but with a Rust client library. Usage: `load
+//! Generates the same load as `put_load` in `test_security.py`, but with a Rust client library. Usage: `load
 //! HOST:PORT CA CERTIFICATE`
 use std::env;
 use std::fs;
