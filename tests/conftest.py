@@ -4,6 +4,7 @@ import collections
 import contextlib
 import functools
 import os
+import random
 import resource
 import shutil
 import subprocess
@@ -213,6 +214,14 @@ def temp_folder(cleanup):
 def mount(cleanup):
     """Mounts file systems: `mount("ext4", megabytes=160)` returns a folder."""
     return lambda *arguments, **options: cleanup.enter_context(mounted(*arguments, **options))
+
+
+@pytest.fixture
+def seed():
+    """For random choices. A failed test shows it, and ZOO_TEST_SEED repeats it."""
+    seed = int(os.environ.get("ZOO_TEST_SEED", random.randrange(1 << 32)))
+    print(f"ZOO_TEST_SEED={seed}")
+    return seed
 
 
 @pytest.fixture(scope="module")

@@ -1,18 +1,18 @@
 """Checks that all members of an ensemble have the same tree at one zxid. It compares the data, ACLs and stat of every
 znode, and each server's tree digest.
 
-    from compare import same_everywhere
     tree = same_everywhere(ensemble)      # path to (value, stat); raises Different if members differ or stay busy
 """
 
 import struct
 import time
 import zlib
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 from tests.lib.client import NO_NODE, OK, STAT, Client, Gone, Refused, read_data, read_strings
 from tests.lib.frames import Op, path_version, path_watch, string
 from tests.lib.servers import four_letters
+from tests.lib.wait import wait_for
 
 REST_SECONDS_MAX = 40.0
 HASH_EVERY = 128            # a server records its digest at multiples of this zxid
@@ -99,16 +99,12 @@ def difference(first, other):
     return None
 
 
-def connect(member, seconds_max=REST_SECONDS_MAX, timeout_ms=SESSION_MS):
+def connect(member, timeout_ms=SESSION_MS, **options):
     """Opens a session on this member. It retries, because a server that has just joined may not be ready."""
-    deadline = time.monotonic() + seconds_max
-    while True:
-        try:
-            return Client(member.host, member.port, timeout_ms=timeout_ms, connect_seconds=5.0)
-        except (Gone, Refused) as error:
-            if time.monotonic() > deadline:
-                raise Different(f"{member.name} accepts no session: {error}\n{member.log_tail()}") from None
-            time.sleep(0.05)  # the polling interval of a bounded wait
+    def connected():
+        with suppress(Gone, Refused):
+            return Client(member, timeout_ms=timeout_ms, connect_seconds=5.0, **options)
+    return wait_for(f"{member.name} accepts a session", connected)
 
 
 def same_everywhere(ensemble):

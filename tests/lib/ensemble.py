@@ -1,6 +1,5 @@
 """Runs ensembles of real servers, in any mix of Debian's Apache ZooKeeper ("apache") and ours ("zoo").
 
-    from ensemble import Ensemble
     with Ensemble(["zoo", "apache", "zoo"], observers={3}) as ensemble:     # ids 1, 2, 3; on loopback
         ensemble.start()                                  # all of them; waits until they serve and one leads
         ensemble.leader()                                 # its id
@@ -34,10 +33,8 @@ import time
 from tests.lib import servers
 from tests.lib.dns import NameServer
 from tests.lib.servers import Server, four_letters, free_port, zoo_binary
+from tests.lib.wait import WAIT_SECONDS_MAX, wait_for
 
-SERVE_SECONDS_MAX = 60.0
-POLL_SECONDS = 0.02
-MODES = ("leader", "follower", "observer", "standalone", "read-only")
 # Several JVMs share a small machine. slf4j-simple sends Apache's log to standard error.
 JVM_FLAGS = ["-Xmx256m", "-Xms32m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto",
              "-Dorg.slf4j.simpleLogger.showDateTime=true", "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS"]
@@ -68,10 +65,6 @@ SAMPLE_CONFIG = {
 
 class NotPermitted(Exception):
     """The machine forbids creating network namespaces or mounts. The message gives the reason."""
-
-
-class Trouble(Exception):
-    """The ensemble did not reach the expected state. The message includes the tail of each log."""
 
 
 # --- networks ------------------------------------------------------------------------------------------
@@ -289,7 +282,6 @@ class Member(Server):
             self.class_path = APACHE_CLASS_PATH
         self.data_folder = data_folder or os.path.join(folder, "data")
         self.paused = False
-        self.fault = None  # disk fault to inject from the next start on (ZOO_FAULT, ours only)
         self.keys.update({"dataDir": self.data_folder, "clientPort": self.port, "clientPortAddress": self.host})
         self.keys.update(CONFIG)
         self.keys.update(ensemble.config)
@@ -300,10 +292,7 @@ class Member(Server):
         self.keeps_config = ensemble.config.get("reconfigEnabled") == "true"
 
     def command(self):
-        command = super().command()
-        if self.fault:
-            command = ["env", f"ZOO_FAULT={self.fault}", *command]
-        return self.ensemble.network.wrap(self.identity, command)
+        return self.ensemble.network.wrap(self.identity, super().command())
 
     def spawn(self):
         os.makedirs(self.data_folder, exist_ok=True)
@@ -330,18 +319,10 @@ class Member(Server):
         """Returns the output of `mntr` as a map from name to text."""
         return dict(line.split("\t", 1) for line in self.ask("mntr").splitlines() if "\t" in line)
 
-    def log(self, start=0):
-        with open(self.log_file, "rb") as file:
-            file.seek(start)
-            return file.read().decode(errors="replace")
-
     def is_in_doubt(self):
         """Whether this member started without data, and its vote does not count yet. It may already serve clients."""
         log = self.log(self.log_start) if self.kind == "zoo" else ""
         return log.rfind("its vote does not count") > max(log.rfind("vote now counts"), log.rfind("now leads although"))
-
-    def log_length(self):
-        return os.path.getsize(self.log_file) if os.path.exists(self.log_file) else 0
 
     def kill(self):
         self.paused = False
@@ -350,12 +331,6 @@ class Member(Server):
 
 class Ensemble:
     """See the top of the file. Ids are 1, 2, ... in the order of `kinds`."""
-
-    stand_in = None             # replaces the kind of every member, to validate a test
-
-    @classmethod
-    def play_as(cls, kind):
-        return cls.stand_in or kind
 
     def __init__(self, kinds, *, observers=(), config=None, network="loopback", jvm_flags=(), plain_jvm_flags=None,
                  folders=None, label="ensemble", initial=None):
@@ -399,19 +374,20 @@ class Ensemble:
     def __enter__(self):
         return self
 
-    def __exit__(self, *_):
+    def __exit__(self, error, *_):
+        if error:
+            print(self.report())
         self.close()
 
     def __getitem__(self, identity):
         return self.members[identity]
 
-    def close(self, keep=False):
+    def close(self):
         """Stops all servers and removes everything that the ensemble created."""
         for member in [*self.members.values(), *self.retired]:
             member.close()
         self.network.close()
-        if not keep:
-            shutil.rmtree(self.folder, ignore_errors=True)
+        shutil.rmtree(self.folder, ignore_errors=True)
 
     def note(self, what):
         """Records an action for the failure report."""
@@ -465,28 +441,24 @@ class Ensemble:
 
     # --- waiting ---------------------------------------------------------------------------------------
 
-    def wait(self, what, condition, seconds_max=SERVE_SECONDS_MAX):
-        """Waits until `condition()` returns a true value, and returns that value."""
-        deadline = time.monotonic() + seconds_max
-        while True:
-            value = condition()
-            if value:
+    def wait(self, what, condition, seconds_max=WAIT_SECONDS_MAX):
+        """Like `wait_for`, but fails at once if a member exits."""
+        def is_met():
+            if value := condition():
                 return value
             for identity, member in self.members.items():
-                if identity not in self.may_end and member.process is not None and member.process.poll() is not None:
-                    raise Trouble(f"{member.name} has ended with {member.process.returncode} by itself\n{self.report()}")
-            if time.monotonic() > deadline:
-                raise Trouble(f"not within {seconds_max:.0f} s: {what}\n{self.report()}")
-            time.sleep(POLL_SECONDS)  # the polling interval of a bounded wait
+                if identity not in self.may_end and member.process is not None:
+                    assert member.alive(), f"{member.name} has ended with {member.process.returncode} by itself"
+        return wait_for(what, is_met, seconds_max)
 
-    def wait_leader(self, but=(), seconds_max=SERVE_SECONDS_MAX):
+    def wait_leader(self, but=(), seconds_max=WAIT_SECONDS_MAX):
         """Waits for a leader that is not in `but`, and returns its id."""
         def found():
             leader = self._leader_now()
             return leader if leader not in but else None
         return self.wait(f"a leader other than {list(but)}", found, seconds_max)
 
-    def wait_settled(self, seconds_max=SERVE_SECONDS_MAX):
+    def wait_settled(self, seconds_max=WAIT_SECONDS_MAX):
         """Waits until all running members serve clients and agree on one leader, and until all their votes count.
         Returns the leader's id."""
         def settled():
@@ -527,7 +499,7 @@ class Ensemble:
             self.note(f"start {self.members[identity].name}")
             self.members[identity].spawn()
 
-    def start(self, ids=None, seconds_max=SERVE_SECONDS_MAX):
+    def start(self, ids=None, seconds_max=WAIT_SECONDS_MAX):
         """Starts these members (default: all) and waits until the ensemble serves. Returns the leader's id."""
         self.spawn(ids)
         return self.wait_settled(seconds_max)
@@ -606,5 +578,3 @@ class Ensemble:
         for target, sources in self.network.rules.items():
             for source in list(sources):
                 self.network.pass_again(source, target)
-
-

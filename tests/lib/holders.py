@@ -98,7 +98,7 @@ class Host:
         self.lock = threading.Lock()        # protects the following fields and the input
         self.holders = {}
         self.lateness = []                  # one for each second
-        self.process = subprocess.Popen(wrap([sys.executable, "-m", __name__]), stdin=subprocess.PIPE,
+        self.process = subprocess.Popen(wrap([sys.executable, "-c", f"import {__name__}; {__name__}.main()"]), stdin=subprocess.PIPE,
                                         stdout=subprocess.PIPE, text=True, bufsize=1)
         threading.Thread(target=self._listen, daemon=True).start()
 
@@ -301,7 +301,3 @@ def main():
         else:
             threading.Thread(target=run, args=(command.pop("hold"),), kwargs=command, daemon=True).start()
     os._exit(0)
-
-
-if __name__ == "__main__":
-    main()

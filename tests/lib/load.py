@@ -1,10 +1,10 @@
 """Concurrent clients of an ensemble. They record their operations for the checkers in history.py.
 
-    load = Load(ensemble, seed=7)
+    load = Load(ensemble, history_file, seed=7)
     load.start()
     load.progress()                       # waits until every kind of operation has been acknowledged again
     ... kill, pause, cut ...
-    verdict = load.finish()               # stops; compares all members; verdict.complaints, verdict.figures
+    load.finish()                         # stops, compares all members and checks the history
 
 Each worker is a thread with one session, and each session owns an ephemeral znode. If its connection breaks, the worker
 resumes the session on another member, like any client library. It does not retry requests in flight. A worker writes,
@@ -19,39 +19,32 @@ never linearizable. There, a local client's sync does not wait for committed tra
 follower may already have responded to the writer.
 """
 
-import os
 import random
 import threading
 import time
 from collections import Counter
-from dataclasses import dataclass, field
 
 from tests.lib import compare, history
 from tests.lib.client import BAD_VERSION, NODE_EXISTS, OK, SESSION_EXPIRED, Client, Gone, Refused, read_data, read_stat
 from tests.lib.frames import OPEN, Op, create_body, multi_body, path_version, path_watch, set_data_body, string
 from tests.lib.history import DONE, REFUSED, UNKNOWN, Add, Ephemeral, Operation, Pair
+from tests.lib.wait import wait_for
 
 TOP = "/load"
 ADDS, NUMBERED, EPHEMERALS, PAIRS, OWN = (f"{TOP}/{name}" for name in ("adds", "numbered", "ephemerals", "pairs", "own"))
 ANSWER_SECONDS = 3.0          # after this timeout a client tries another member
 CONNECT_SECONDS = 1.5
-PROGRESS_SECONDS_MAX = 60.0
 JOIN_SECONDS_MAX = 30.0
 BURST = 6
 ABANDONED_MS = 2000
 
 
-@dataclass
-class Verdict:
-    complaints: list
-    figures: Counter
-    lost_sessions: list = field(default_factory=list)
-
-
 class Load:
-    def __init__(self, ensemble, *, workers=6, keys=5, seed=0, session_ms=6000, sure_sync=True, leave=0.003, pace=0.002,
-                 witness=False):
-        self.ensemble = ensemble
+    def __init__(self, ensemble, history_file, *, workers=6, keys=5, seed=0, session_ms=6000, sure_sync=True, leave=0.003,
+                 pace=0.002, sessions_survive=False):
+        """`history_file` receives all operations if a check fails. `sessions_survive`: no client may lose its session."""
+        self.ensemble, self.history_file = ensemble, history_file
+        self.chance = random.Random(seed)
         self.session_ms = session_ms
         self.sure_sync = sure_sync
         self.leave = leave                # probability per operation that the session ends
@@ -65,7 +58,7 @@ class Load:
         self.ended_at = {}                # dead session to the time when it was abandoned
         self.figures = Counter()
         self.workers = [Worker(self, number, random.Random(f"{seed}/{number}")) for number in range(workers)]
-        self.witness = Witness(ensemble) if witness else None
+        self.witness = Witness(ensemble) if sessions_survive else None
 
     def start(self):
         client = compare.connect(self.ensemble[self.ensemble.running()[0]])
@@ -74,8 +67,7 @@ class Load:
             paths += [worker.own, *worker.pair.paths]
         for path, (_, err, _) in zip([*paths, *self.keys], client.ask_all(Op.CREATE, [
                 create_body(path, b"0" if path.startswith(PAIRS + "/") else b"", OPEN, 0) for path in [*paths, *self.keys]])):
-            if err not in (OK, NODE_EXISTS):
-                raise compare.Different(f"creating {path}: error {err}")
+            assert err in (OK, NODE_EXISTS), path
         for key in [*self.keys, *(worker.own for worker in self.workers)]:
             self.initial[key] = (0, b"")
         client.end()
@@ -88,8 +80,7 @@ class Load:
     def progress(self, each=5):
         """Waits until every worker has received `each` more write responses, so the ensemble serves all its clients."""
         goals = {worker: worker.writes + each for worker in self.workers}
-        self.ensemble.wait("every client makes progress", lambda: all(worker.writes >= goal for worker, goal in goals.items()),
-                           PROGRESS_SECONDS_MAX)
+        self.ensemble.wait("every client makes progress", lambda: all(worker.writes >= goal for worker, goal in goals.items()))
 
     def hold(self):
         """Pauses all workers. Their sessions stay open."""
@@ -118,8 +109,7 @@ class Load:
         self.stop.set()
         for worker in self.workers:
             worker.thread.join(JOIN_SECONDS_MAX)
-            if worker.thread.is_alive():
-                raise compare.Different(f"worker {worker.number} does not end\n{self.ensemble.report()}")
+            assert not worker.thread.is_alive(), f"worker {worker.number} does not end"
         judged = threading.Event()
         for worker in self.workers:
             worker.stay()
@@ -148,20 +138,30 @@ class Load:
             complaints += history.ephemeral_complaints(ephemerals, tree, EPHEMERALS)
             complaints += history.pair_complaints([worker.pair for worker in self.workers], tree)
         if complaints:
-            self._write_down(operations)
+            self.history_file.write_text("".join(f"{each}\n" for each in sorted(operations, key=lambda each: each.invoked)))
+            print(f"the history is in {self.history_file}")
         if self.witness:
             complaints += self.witness.finish()
+            complaints += [f"(worker, session, member) {lost}: the session was lost" for lost in self.lost_sessions]
         for worker in self.workers:
             worker.client.end()
             self.figures.update(f"{operation.kind} {operation.outcome}" for operation in worker.operations)
             self.figures.update(f"{'numbered' if add.sequential else 'create'} {add.outcome}" for add in worker.adds)
         self.figures["acknowledged writes"] = self.acknowledged()
-        return Verdict(complaints, self.figures, self.lost_sessions)
+        self.figures["sessions lost"] = len(self.lost_sessions)
+        print(", ".join(f"{count} {name}" for name, count in sorted(self.figures.items())))
+        if complaints:
+            raise AssertionError(f"{len(complaints)} complaints:\n" + "\n".join(each[:3000] for each in complaints[:6]))
 
-    def _write_down(self, operations):
-        """Saves the whole history for debugging."""
-        with open(os.path.join(self.ensemble.folder, "history.txt"), "w") as file:
-            file.writelines(f"{operation}\n" for operation in sorted(operations, key=lambda operation: operation.invoked))
+    def close(self):
+        """Stops all clients, also after a failure."""
+        self.stop.set()
+        for worker in self.workers:
+            if worker.thread.is_alive():
+                worker.thread.join(JOIN_SECONDS_MAX)
+            worker.disconnect()
+        if self.witness:
+            self.witness.close()
 
     def _ping(self, judged):
         while not judged.wait(0.3):
@@ -292,19 +292,16 @@ class Worker:
 
     def stay(self):
         """Checks after the load whether the session still exists, and keeps it connected."""
-        deadline = time.monotonic() + PROGRESS_SECONDS_MAX
-        while True:
+        def is_connected():
             try:
                 if self.client is not None or self.connect():
                     # No more faults follow, so a late response is no reason to try another member.
                     self.client.answer_seconds = JOIN_SECONDS_MAX
                     self.client.sync()
-                    return
             except Gone:
                 self.disconnect()
-            if time.monotonic() > deadline:
-                raise compare.Different(f"worker {self.number} finds no server\n{self.load.ensemble.report()}")
-            time.sleep(0.02)  # the polling interval of a bounded wait
+            return self.client is not None
+        wait_for(f"worker {self.number} finds a server", is_connected)
 
     def _odd(self, what, err):
         """Handles an error that leaves the outcome unknown. The client moves to another member."""
@@ -449,22 +446,17 @@ class Witness:
     PATH = "/load-witness"
 
     def __init__(self, ensemble):
-        try:
-            from kazoo.client import KazooClient
-        except ImportError as error:
-            raise RuntimeError(
-                "kazoo is missing: tests/lib/setup installs it; run this with target/test-env/bin/python") from error
+        from kazoo.client import KazooClient
         self.ensemble = ensemble
-        self.states, self.complaints = [], []
+        self.complaints = []
         hosts = ",".join(f"{host}:{port}" for host, port in ensemble.addresses().values())
         self.kazoo = KazooClient(hosts=hosts, timeout=12.0, connection_retry={"max_tries": -1, "delay": 0.05, "max_delay": 0.5},
                                  command_retry={"max_tries": -1, "delay": 0.05, "max_delay": 0.5})
         self.kazoo.add_listener(self._changed)
 
     def _changed(self, state):
-        self.states.append(state)
         self.ensemble.note(f"kazoo: {state}")
-        if state == "LOST" and not getattr(self, "ending", False):
+        if state == "LOST":
             self.complaints.append("kazoo has lost its session")
 
     def start(self):
@@ -476,7 +468,8 @@ class Witness:
         stat = self.kazoo.retry(self.kazoo.exists, self.PATH)
         if stat is None or stat.ephemeralOwner != self.session:
             self.complaints.append(f"kazoo's ephemeral znode of session {self.session:#x} is gone: {stat}")
-        self.ending = True
+        return self.complaints
+
+    def close(self):
         self.kazoo.stop()
         self.kazoo.close()
-        return self.complaints

@@ -3,44 +3,48 @@
 import json
 import re
 from collections import namedtuple
+from pathlib import Path
 
-Difference = namedtuple("Difference", "scenario step field left right")
+Difference = namedtuple("Difference", "step field left right")
+Rule = namedtuple("Rule", "line scenarios patterns")
 
 ABSENT = "(absent)"
+ACCEPTED_FILE, LATER_FILE = Path(__file__).with_name("accepted.txt"), Path(__file__).with_name("later.json")
+SHOWN_MAX = 30
 
 
-def differences(scenario, left, right):
+def differences(left, right):
     """All differences between two traces of one scenario, as (difference, both sides' frames)."""
     found = []
     for number in range(max(len(left), len(right))):
         if number >= len(left) or number >= len(right):
             longer = (left if number < len(left) else right)[number]["step"]
-            found.append((Difference(scenario, longer, "step", "there" if number < len(left) else ABSENT,
+            found.append((Difference(longer, "step", "there" if number < len(left) else ABSENT,
                                      "there" if number < len(right) else ABSENT), None, None))
             break
         one, other = left[number], right[number]
         if one["step"] != other["step"]:
-            found.append((Difference(scenario, one["step"], "step", one["step"], other["step"]), None, None))
+            found.append((Difference(one["step"], "step", one["step"], other["step"]), None, None))
             break
-        for difference in step_differences(scenario, one["step"], one["frames"], other["frames"]):
+        for difference in step_differences(one["step"], one["frames"], other["frames"]):
             found.append((difference, one["frames"], other["frames"]))
     return found
 
 
-def step_differences(scenario, step, left, right):
+def step_differences(step, left, right):
     if [f["kind"] for f in left] != [f["kind"] for f in right]:
         # The frames do not line up, so a comparison by field would be misleading.
-        return [Difference(scenario, step, "frames", summary(left), summary(right))]
+        return [Difference(step, "frames", summary(left), summary(right))]
     order = [[(f.get("op") or f.get("type"), f.get("xid")) for f in side] for side in (left, right)]
     if order[0] != order[1]:
-        return [Difference(scenario, step, "order", *(" ".join(f"{op}({xid})" for op, xid in o) for o in order))]
+        return [Difference(step, "order", *(" ".join(f"{op}({xid})" for op, xid in o) for o in order))]
     found = []
     for index, (one, other) in enumerate(zip(left, right)):
         prefix = f"{index}." if len(left) > 1 else ""
         for name in [*one, *(name for name in other if name not in one)]:
             a, b = one.get(name, ABSENT), other.get(name, ABSENT)
             if a != b:
-                found.append(Difference(scenario, step, f"{prefix}{one['kind']}.{name}", a, b))
+                found.append(Difference(step, f"{prefix}{one['kind']}.{name}", a, b))
     return found
 
 
@@ -53,42 +57,39 @@ def summary(frames):
     return " + ".join(parts) or "nothing"
 
 
-class Accepted:
-    """The file of accepted differences: `scenario | step | field | left | right | reason`, `*` in any of the
-    first five stands for anything, `#` begins a comment line."""
-
-    def __init__(self, file):
-        self.rules = []
-        with open(file) as lines:
-            for number, line in enumerate(lines, 1):
-                line = line.strip()
-                if not line or line.startswith("#"):
-                    continue
-                parts = [part.strip() for part in line.split(" | ")]
-                if len(parts) != 6 or not parts[5]:
-                    raise SystemExit(f"{file}:{number}: expected six parts separated by ` | `, with the reason last")
-                patterns = [re.compile(".*".join(map(re.escape, part.split("*"))), re.DOTALL) for part in parts[:5]]
-                self.rules.append({"line": number, "text": line, "reason": parts[5], "patterns": patterns, "used": 0})
-
-    def rule_for(self, difference):
-        for rule in self.rules:
-            if all(p.fullmatch(str(v)) for p, v in zip(rule["patterns"], difference)):
-                rule["used"] += 1
-                return rule
-        return None
+def accepted_rules():
+    for number, line in enumerate(ACCEPTED_FILE.read_text().splitlines(), 1):
+        if line and not line.startswith("#"):
+            parts = [part.strip() for part in line.split(" | ")]
+            assert len(parts) == 6 and parts[5], f"accepted.txt:{number}: expected six parts separated by ` | `, with the reason last"
+            yield Rule(number, parts[0].split(), [re.compile(".*".join(map(re.escape, part.split("*"))), re.DOTALL) for part in parts[1:5]])
 
 
-class Later:
-    """Responses of a later Apache ZooKeeper release, for the steps where it differs from Debian's 3.8.0
-    (`--record-later`). Our server may respond like either release."""
+def complaints(scenario, left, right):
+    """Describes the differences that neither later.json nor accepted.txt explains, and the rules that match nothing."""
+    later = json.loads(LATER_FILE.read_text())["steps"].get(scenario, {})
+    rules = [rule for rule in accepted_rules() if scenario in rule.scenarios]
+    unused, lines = {rule.line for rule in rules}, []
+    for difference, frames, _ in differences(left, right):
+        step = difference.step
+        if frames is not None and step in later and difference in step_differences(step, frames, later[step]):
+            continue
+        for rule in rules:
+            if all(pattern.fullmatch(str(part)) for pattern, part in zip(rule.patterns, difference)):
+                unused.discard(rule.line)
+                break
+        else:
+            lines.append(f"{step[:160]}\n    {difference.field}\n        Apache: {difference.left}\n        ours:   {difference.right}")
+    if len(lines) > SHOWN_MAX:
+        lines[SHOWN_MAX:] = [f"... and {len(lines) - SHOWN_MAX} more differences"]
+    return lines + [f"accepted.txt:{line} no longer matches anything" for line in sorted(unused)]
 
-    def __init__(self, file):
-        with open(file) as text:
-            kept = json.load(text)
-        self.release = kept["release"]
-        self.steps = kept["steps"]
 
-    def agrees(self, difference, left):
-        """Whether the later release differs from the left side's frames in just the same way."""
-        kept = self.steps.get(difference.scenario, {}).get(difference.step)
-        return kept is not None and difference in step_differences(difference.scenario, difference.step, left, kept)
+def record_later(scenario, left, right):
+    """Saves the steps of `right` that differ from `left` in later.json, one per line."""
+    later = json.loads(LATER_FILE.read_text())
+    steps = later["steps"][scenario] = {difference.step: frames for difference, _, frames in differences(left, right)}
+    assert None not in steps.values(), "the steps do not line up"
+    blocks = [f"{json.dumps(name)}: {{\n" + ",\n".join(f"  {json.dumps(step)}: {json.dumps(frames)}" for step, frames in steps.items())
+              + "\n}" for name, steps in later["steps"].items() if steps]
+    LATER_FILE.write_text(f'{{"release": {json.dumps(later["release"])}, "steps": {{\n' + ",\n".join(blocks) + "\n}}\n")

@@ -16,7 +16,7 @@ BASE = {
 
 CONFIGS = {
     "base": BASE,
-    # An unused server, for the initial tree and for exact counts in four-letter commands.
+    # A server with few znodes and no leftovers, for the initial tree and for exact counts in four-letter commands.
     "fresh": BASE,
     "extended": {**BASE, "extendedTypesEnabled": "true", "znode.container.checkIntervalMs": 300},
     "quota": {**BASE, "enforceQuota": "true"},

@@ -27,17 +27,6 @@ BARRIER_XID = 0x70000000
 
 OP_NAMES = {value: name.lower() for name, value in vars(Op).items() if isinstance(value, int)}
 
-SCENARIOS = []
-
-
-def scenario(config="base"):
-    """Registers a function of one argument, the World, to run against a server with that configuration."""
-    def register(function):
-        name = f"{function.__module__.rsplit('.', 1)[-1]}.{function.__name__}"
-        SCENARIOS.append((config, name, function))
-        return function
-    return register
-
 
 class World:
     def __init__(self, server, name):

@@ -1,19 +1,18 @@
 """Finds the Apache ZooKeeper releases on this machine, and runs servers on a given folder.
 
-    from apache import releases, Host
     releases()                          # {"3.8.0": Release, ...}, oldest first
-    host = Host("3.8.0", folder)        # or Host("zoo", folder): data in folder/data; the caller starts and ends it
+    with spawned("3.8.0", folder):      # or "zoo"; the data is in folder/data
 
-A release is a folder of jars, <test-env>/apache/<release>/ (see tests/py takeover.releases). Debian's release is always
+A release is a folder of jars, <test-env>/apache/<release>/ (see releases.py). Debian's release is always
 available, and its jars supply slf4j, snappy, netty and metrics to all others.
 """
 
 import os
 import re
-import sys
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 
-from tests import ROOT
+from tests import TEST_ENV
 from tests.lib.servers import APACHE_CLASS_PATH, APACHE_MAIN, Server
 
 JARS = "/usr/share/java"
@@ -27,10 +26,7 @@ CONFIG = {"maxSessionTimeout": 3_600_000, "extendedTypesEnabled": "true", "skipA
           "znode.container.checkIntervalMs": 3_600_000, "maxClientCnxns": 0}
 # On a busy machine, Java may need a minute instead of a second.
 START_SECONDS_MAX = 120.0
-
-
-def folder_of_releases():
-    return os.path.join(os.environ.get("ZOO_TEST_ENV", os.path.join(ROOT, "target", "test-env")), "apache")
+RELEASES_FOLDER = os.path.join(TEST_ENV, "apache")
 
 
 @dataclass(frozen=True)
@@ -51,7 +47,7 @@ def version_of(name):
 def releases():
     """Name to Release, oldest first."""
     found = [Release(debian_version(), class_path([APACHE_CLASS_PATH]))] if os.path.exists(APACHE_CLASS_PATH) else []
-    folder = folder_of_releases()
+    folder = RELEASES_FOLDER
     for name in os.listdir(folder) if os.path.isdir(folder) else []:
         jars = sorted(os.path.join(folder, name, jar) for jar in os.listdir(os.path.join(folder, name)) if jar.endswith(".jar"))
         if re.fullmatch(r"\d+\.\d+\.\d+", name) and jars:
@@ -70,17 +66,6 @@ def main_of(folder):
             return file.read().strip()
     except FileNotFoundError:
         return APACHE_MAIN
-
-
-def chosen_releases(words):
-    """Returns the newest patch release of each named minor release. Without names, selects all."""
-    there = releases()
-    if not words:
-        return list(there)
-    found = [next((name for name in reversed(there) if f"{name}.".startswith(f"{word}.")), None) for word in words.split(",")]
-    if None in found:
-        sys.exit(f"not all of {words} are on this machine, only {', '.join(there)}: see tests/py takeover.releases")
-    return found
 
 
 def debian_version():
@@ -106,3 +91,13 @@ class Host(Server):
         if self.user is not None:
             words = ["setpriv", "--pdeathsig", "KILL", f"--reuid={self.user}", f"--regid={self.user}", "--clear-groups", *words]
         return words
+
+
+@contextmanager
+def spawned(*arguments, **options):
+    """A `Host` that may not serve yet. It is killed at the end of the block."""
+    with ExitStack() as stack:
+        host = Host(*arguments, **options)
+        stack.push(host)
+        host.spawn()
+        yield host

@@ -1,19 +1,13 @@
 """Starts servers on copies of a data folder, and compares everything that clients and operators can see.
 
-    tests/takeover/oracle.py FOLDER --first 3.8.0 --other zoo       # FOLDER has data/version-2, and log/version-2 if that is apart
-
 `outcome` returns a State, or a Refusal if the server does not start. It reads the last zxid and the sessions before it
 opens its own session. The folder's sessions must live until then, because an expiry is a new transaction.
 """
 
-import argparse
 import calendar
-import os
 import re
 import statistics
 import subprocess
-import sys
-import tempfile
 import time
 from dataclasses import dataclass, field
 
@@ -21,13 +15,12 @@ from tests.lib.client import NO_NODE, Client, Gone, Refused
 from tests.lib.compare import HASH_EVERY, LOCAL, Different, read_acls, read_tree
 from tests.lib.frames import Op, path_version, session_password
 from tests.lib.servers import four_letters
-from tests.takeover.apache import CONFIG, START_SECONDS_MAX, Host, releases
+from tests.takeover.apache import START_SECONDS_MAX, spawned
 
 READER_SESSION_MS = 600_000
 # A restarted server restarts every session timeout, rounded up to a tick.
 EXPIRY_TOLERANCE_S = 8.0
 RECONNECTS = 3
-DIFFERENCES_MAX = 8
 # ZOOKEEPER-3306: a snapshot may refer to an ACL that is missing from its ACL table. Apache's server cannot load such a
 # snapshot.
 OWN_FAULT = "Failed to fetch acls for"
@@ -61,28 +54,23 @@ def copy_folder(source, target):
     subprocess.run(["cp", "-a", "--sparse=always", "--reflink=auto", source, target], check=True)
 
 
-def outcome(kind, folder, config=None, *, user=None, seconds_max=START_SECONDS_MAX):
+def outcome(kind, folder, config=None, *, user=None):
     """Starts `kind` ("zoo" or a release) directly on `folder`, reads everything, and stops it."""
-    host = Host(kind, folder, config, user=user)
-    try:
+    with spawned(kind, folder, config, user=user) as host:
         begin = time.monotonic()
-        host.spawn()
         try:
-            host.wait_serving(seconds_max)
-        except RuntimeError:
-            if host.alive():
-                raise  # a server that neither serves nor exits has not refused
+            host.wait_serving(START_SECONDS_MAX)
+        except RuntimeError:  # it has exited
             log = host.log_tail(200_000)
             return Refusal(last_error(log), log[-4000:])
-        return read_state(host, begin)
-    except Different:
-        # Without a log to replay, Apache starts from such a snapshot, and fails only when a client reads the znode.
-        log = host.log_tail(200_000)
-        if kind == "zoo" or OWN_FAULT not in log:
-            raise
-        return Refusal(f"{OWN_FAULT} a znode", log[-4000:])
-    finally:
-        host.kill()
+        try:
+            return read_state(host, begin)
+        except Different:
+            # Without a log to replay, Apache starts from such a snapshot, and fails only when a client reads the znode.
+            log = host.log_tail(200_000)
+            if kind == "zoo" or OWN_FAULT not in log:
+                raise
+            return Refusal(f"{OWN_FAULT} a znode", log[-4000:])
 
 
 def last_error(log):
@@ -100,7 +88,7 @@ def read_state(host, begin):
     zxid = int(re.search(rb"Zxid: 0x([0-9a-f]+)", four_letters(host.host, host.port, b"srvr"))[1], 16)
     sessions, ephemerals = read_dump(four_letters(host.host, host.port, b"dump").decode())
     start_seconds = time.monotonic() - begin
-    client = Client(host.host, host.port, timeout_ms=READER_SESSION_MS)
+    client = Client(host, timeout_ms=READER_SESSION_MS)
     tree = read_tree(client)
     acls = read_acls(client, list(tree))
     digest = read_digest(host, client)
@@ -132,7 +120,7 @@ def reconnects(host, session):
     """Returns whether a client can resume the session after the restart."""
     signed = session - (1 << 64) if session >> 63 else session
     try:
-        Client(host.host, host.port, session=signed, password=session_password(signed), timeout_ms=READER_SESSION_MS).drop()
+        Client(host, session=signed, password=session_password(signed), timeout_ms=READER_SESSION_MS).drop()
         return True
     except (Gone, Refused):
         return False
@@ -203,29 +191,3 @@ def _of_trees(first, other):
 
 def _short(value):
     return repr(value) if value is None or len(value) < 60 else f"{value[:40]!r}... ({len(value)} bytes)"
-
-
-def shown(lines):
-    return "\n".join([f"    {line}" for line in lines[:DIFFERENCES_MAX]]
-                     + ([f"    ... and {len(lines) - DIFFERENCES_MAX} more differences"] if len(lines) > DIFFERENCES_MAX else []))
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("folder")
-    parser.add_argument("--first", default=next(reversed(releases())), help="a release (default: the newest)")
-    parser.add_argument("--other", default="zoo", help="zoo, or another release")
-    options = parser.parse_args()
-    found = []
-    with tempfile.TemporaryDirectory(prefix="zoo-import-", dir=os.environ.get("ZOO_TEST_TMP")) as place:
-        for name, kind in (("first", options.first), ("other", options.other)):
-            copy_folder(options.folder, os.path.join(place, name))
-            found.append(outcome(kind, os.path.join(place, name), CONFIG))
-            print(f"{kind}: {found[-1]}" if isinstance(found[-1], State) else f"{kind} refuses: {found[-1].reason}")
-    lines = differences(*found)
-    print(shown(lines) if lines else "no difference")
-    return 1 if lines else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -221,6 +221,7 @@ class Three:
         try:
             self.ensemble.start()
         except BaseException:
+            print(self.ensemble.report())
             self.close()
             raise
         return self

@@ -306,12 +306,12 @@ class Stages:
     # --- a leader dies ---------------------------------------------------------------------------------
 
     def failover(self, kind, number):
-        """Uses the failover tool of the ensemble tests. It measures both kinds in one run, killing their leaders
+        """Uses benches/compare/failover. It measures both kinds in one run, killing their leaders
         alternately."""
         if kind != "apache":
             return
         rounds = 5 if self.times.rate >= 20 else 2
-        command = [sys.executable, "-m", "tests.ensemble.failover", "--rounds", str(rounds)]
+        command = [sys.executable, "-m", "benches.compare.failover", "--rounds", str(rounds)]
         command.append(f"--java={' '.join([*HEAP, *QUIET])}")
         done = subprocess.run(
             command, capture_output=True, text=True, timeout=900, check=False, preexec_fn=die_with_parent
