@@ -17,18 +17,20 @@ server is involved, the first three cases check only that the end of the session
 
 import itertools
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import pytest
 
 from tests.ensemble.scenario import layout
-from tests.lib.client import NODE_EXISTS, Client, Gone
+from tests.lib.client import NODE_EXISTS, Client, Gone, Refused
+from tests.lib.ensemble import CONFIG
 from tests.lib.frames import CLOSED, OPEN, Op, create_body, frame, request, set_data_body
 from tests.lib.wait import wait_for
 
 SESSION_MS = 2000
-LIVES_MS = 20_000
+LIVES_MS = 60_000
 # The time that a busy machine may take for a step that involves no timeout.
-PATIENCE_SECONDS = 8.0
+PATIENCE_SECONDS = 20.0
 # Pairs that are tested concurrently. They mostly wait for sessions to expire.
 TOGETHER = 4
 # The new request must overtake the commit of an old write. Many writes and several attempts make that likely.
@@ -103,18 +105,24 @@ def check_close(first, second, watcher):
     pair.drop()
 
 
-def check_expiry(first, second, watcher):
+def short_pair(first, second):
+    """Returns None if the session expires before it has moved, which can happen on a busy machine."""
+    with suppress(Gone, Refused):
+        return Pair(first, second, SESSION_MS)
+
+
+def check_expiry(first, second, watcher, apply_seconds):
     witnesses = [Client(server, timeout_ms=60_000, answer_seconds=PATIENCE_SECONDS) for server in (first, second)]
-    pair = Pair(first, second, SESSION_MS)
+    pair = wait_for("a short session moves", lambda: short_pair(first, second))
 
     def expires():
         is_answered(pair.older)
         return pair.is_over(watcher)
     until("the session expires although the connection that it has left pings", expires, 4 * SESSION_MS / 1000 + PATIENCE_SECONDS)
-    # The watcher asks the leader, and a learner applies the expiry later. It has two ticks for that. As soon as
-    # it shows the expiry to any client, it must not answer the session.
+    # The watcher asks the leader, and a learner applies the expiry later. As soon as it shows the expiry to any
+    # client, it must not answer the session.
     for witness, client in zip(witnesses, (pair.older, pair.newer)):
-        until("the server applies the expiry", lambda: witness.exists(pair.path) is None, 2 * int(first.keys["tickTime"]) / 1000)
+        until("the server applies the expiry", lambda: witness.exists(pair.path) is None, apply_seconds)
         assert not is_answered(client), "a connection is answered after its session has expired"
     for witness in witnesses:
         witness.end()
@@ -167,7 +175,7 @@ def check_order(first, second):
         assert seen and seen["version"] + 1 == later["version"], "the first read misses earlier writes"
 
 
-def check_all_pairs(servers, leader):
+def check_all_pairs(servers, leader, apply_seconds):
     def check(pair):
         first, second = pair
         ours = "zoo" == first.kind == leader.kind
@@ -176,7 +184,7 @@ def check_all_pairs(servers, leader):
                 check_move(first, second, ours)
                 check_close(first, second, watcher)
                 if ours:
-                    check_expiry(first, second, watcher)
+                    check_expiry(first, second, watcher, apply_seconds)
             if second.kind == "zoo":
                 check_restarted_xids(first, second)
                 check_order(first, second)
@@ -188,16 +196,23 @@ def check_all_pairs(servers, leader):
         list(pool.map(check, itertools.product(servers, repeat=2)))
 
 
-def test_handles_standalone(start_server):
-    server = start_server({"tickTime": 500, "minSessionTimeout": 1000, "zoo.shards": 3, "maxClientCnxns": 0})
+@pytest.fixture(params=[pytest.param(PATIENCE_SECONDS, id="patient"),
+                        pytest.param(2 * CONFIG["tickTime"] / 1000, id="two_ticks", marks=[pytest.mark.full, pytest.mark.quiet])])
+def apply_seconds(request):
+    """The time that a server has to apply an expiry. Two ticks are enough only on a quiet machine."""
+    return request.param
+
+
+def test_handles_standalone(start_server, apply_seconds):
+    server = start_server(CONFIG | {"zoo.shards": 3})
     # Connections are assigned to the shards round-robin.
-    check_all_pairs([server] * 3, server)
+    check_all_pairs([server] * 3, server, apply_seconds)
 
 
 @pytest.mark.parametrize("word", ["ZZZz", *(pytest.param(word, marks=[pytest.mark.apache, pytest.mark.full]) for word in ("ZAZ", "ZZA"))])
-def test_handles(word, new_ensemble, two_shards):
+def test_handles(word, new_ensemble, two_shards, apply_seconds):
     ensemble = new_ensemble(**layout(word))
     # Server 3 leads by its id.
     ensemble.start([2, 3])
     leader = ensemble.start([1, *ensemble.observers])
-    check_all_pairs(list(ensemble.members.values()), ensemble[leader])
+    check_all_pairs(list(ensemble.members.values()), ensemble[leader], apply_seconds)

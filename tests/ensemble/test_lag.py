@@ -70,8 +70,8 @@ def test_lag(new_ensemble, cleanup):
     cleanup.callback(link.close)
     follower.extra_lines = [line.replace(f":{link.target}:", f":{link.port}:") for line in follower.extra_lines]
     ensemble.start([3])
-    watcher = Client(leader, timeout_ms=10_000)
-    reader = Client(follower, timeout_ms=10_000, answer_seconds=2 * LAG_SECONDS)
+    watcher = Client(leader)
+    reader = Client(follower, answer_seconds=2 * LAG_SECONDS)
     holder = Client(follower, timeout_ms=3000)
     holder.create("/lock", flags=1)
     known, link.lag = follower.log_length(), LAG_SECONDS
@@ -79,8 +79,8 @@ def test_lag(new_ensemble, cleanup):
     holder.ping()
     holder.socket.close()
     assert not is_answered(reader), "the lagging follower answers a client"
-    assert follower.mode() == "follower", "the lagging follower does not answer srvr"
-    ensemble.wait("the expiry of the dead client's session", lambda: not watcher.exists("/lock"), 20)
+    assert "Mode: follower" in follower.four_letters("srvr")
+    ensemble.wait("the expiry of the dead client's session", lambda: not watcher.exists("/lock"))
     link.lag = 0
     assert not Client(follower).exists("/lock")
     assert "stopped following" not in follower.log(known)

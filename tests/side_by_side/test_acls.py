@@ -226,8 +226,10 @@ def test_bad_auth(w):
              ("super", b"super:secret"), ("ip", b"1.2.3.4"), ("ip", b""), ("ip", None), ("key", b"1")]
     for number, (scheme, credentials) in enumerate(tries):
         c = w.connect(f"c{number}")
-        c.auth(scheme, credentials)
-        c.aftermath()
+        if c.auth(scheme, credentials)[-1].get("err") == "OK":
+            c.aftermath()
+        else:
+            c.expect_closed("and then")
         c.who_am_i()
     c = w.connect("type")
     c.call(Op.AUTH, f.auth_body("digest", b"a:b", kind=7), "auth with type 7", xid=-4)
@@ -239,7 +241,7 @@ def test_auth_then_use(w):
     a = w.top()
     a.create(w.path("e"), flags=1)
     a.auth("nonesuch", b"")
-    a.expect_closed(seconds=2.0)
+    a.expect_closed()
     b = w.connect("b", like=a)
     b.exists(w.path("e"))
     b.get(w.path("e"), True)

@@ -24,7 +24,7 @@ def test_garbage_first(w):
         c = w.socket(name)
         c.send_raw(data, name)
         c.read_connect("what comes first")
-        c.expect_closed(seconds=0.5)
+        c.expect_closed()
 
 
 def test_garbage_later(w):
@@ -38,7 +38,7 @@ def test_garbage_later(w):
     for name, data in starts.items():
         c = w.connect(name)
         c.send_raw(data, name)
-        c.expect_closed("after it", seconds=0.5)
+        c.expect_closed("after it")
         c.exists("/alive")
 
 
@@ -49,7 +49,7 @@ def test_the_largest_frame(w):
     a.create(w.path("x"), b"d" * room)
     a.exists(w.path("x"))
     a.create(w.path("y"), b"d" * (room + 1))
-    a.expect_closed(seconds=2.0)
+    a.expect_closed()
     b = w.connect("b")
     b.exists(w.path("x"))
     b.exists(w.path("y"))
@@ -66,13 +66,13 @@ def test_a_small_maxbuffer(w):
     a.create(w.path("x"), b"d" * room)
     a.get(w.path("x"))
     a.create(w.path("y"), b"d" * (room + 1))
-    a.expect_closed(seconds=2.0)
+    a.expect_closed()
     b.exists(w.path("x"))
     b.exists(w.path("y"))
     c = w.connect("c", like=a)
     c.exists(w.path("y"))
     c.set(w.path("x"), b"d" * 5000)
-    c.expect_closed(seconds=2.0)
+    c.expect_closed()
     b.get(w.path("x"))
     # Answers may be larger than that.
     for n in range(3):
@@ -108,7 +108,7 @@ def test_half_frames(w):
     b = w.connect("b")
     b.send_raw(f.frame(f.request(1, Op.CREATE, f.create_body(w.path("x"), b"", f.OPEN, 0)))[:-1], "all but a byte")
     b.sock.shutdown_write()
-    b.expect_closed(seconds=2.0)
+    b.expect_closed()
     a.exists(w.path("x"))
     c = w.connect("c", like=b)
     c.exists(w.path("x"))
@@ -130,7 +130,7 @@ def test_requests_behind_the_connect(w):
     b.answers(2)
     c = w.connect("c", like=b)
     c.send_raw(f.frame(f.connect_request()), "a second connect request")
-    c.expect_closed(seconds=0.5)
+    c.expect_closed()
 
 
 def test_pipelined(w):
@@ -191,7 +191,7 @@ def test_behind_close_session(w):
     b.session_over = True
     b.send_raw(f.frame(f.request(5, Op.CLOSE_SESSION)) + exists(6) + exists(7), "closeSession and two reads",
                waiting=[(5, Op.CLOSE_SESSION), (6, Op.EXISTS), (7, Op.EXISTS)])
-    b.expect_closed(seconds=2.0, leave_out="SESSIONEXPIRED")
+    b.expect_closed(leave_out="SESSIONEXPIRED")
     a.exists(w.path("e"))
 
 
@@ -206,7 +206,7 @@ def test_writes_behind_close_session(w):
                f.frame(f.request(3, Op.CREATE, f.create_body(w.path("after"), b"", f.OPEN, 0))),
                "create, closeSession, create",
                waiting=[(1, Op.CREATE), (2, Op.CLOSE_SESSION), (3, Op.CREATE)])
-    c.expect_closed(seconds=2.0, leave_out="SESSIONEXPIRED")
+    c.expect_closed(leave_out="SESSIONEXPIRED")
     a.children(w.root)
     a.exists(w.path("after"))
 

@@ -9,11 +9,11 @@ def test_unknown_opcodes(w):
     for op in (0, 10, 23, 24, 50, 99, 108, 1000, 2147483647, -1, -2, -9, -12, -13, -100, -2147483648):
         c = w.connect(f"op{op}")
         c.call(op, b"", f"opcode {op} with no body")
-        c.aftermath()
+        c.expect_closed("and then")
     for op in (0, 10, -1, 200):
         c = w.connect(f"body{op}")
         c.call(op, f.path_watch("/", False), f"opcode {op} with a body")
-        c.aftermath()
+        c.expect_closed("and then")
 
 
 def test_check_alone(w):
@@ -88,7 +88,7 @@ def test_sasl_disabled(w):
         c.aftermath()
     d = w.connect("d")
     d.call(Op.SASL, b"", "sasl with no body")
-    d.aftermath()
+    d.expect_closed("and then")
 
 
 def test_reconfig_disabled(w):

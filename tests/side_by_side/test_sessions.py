@@ -1,9 +1,12 @@
 """The handshake, timeouts, reconnection, moved and expired sessions, the end of sessions."""
 
+import time
+
 import pytest
 
 from tests.lib import frames as f
 from tests.lib.frames import Op
+from tests.side_by_side.world import ANSWER_SECONDS
 
 
 def test_handshake(w):
@@ -38,15 +41,15 @@ def test_handshake_extras(w):
         c = w.socket(f"cut{cut}")
         c.send_raw(f.frame(whole[:cut]), f"a connect request cut to {cut} bytes")
         c.read_connect()
-        c.expect_closed(seconds=0.5)
+        c.expect_closed()
     c = w.socket("negative")
     c.send_raw(f.frame(whole[:24] + f.i32(-2) + bytes(16)), "a connect request with password length -2")
     c.read_connect()
-    c.expect_closed(seconds=0.5)
+    c.expect_closed()
     c = w.socket("huge")
     c.send_raw(f.frame(whole[:24] + f.i32(0x7FFFFFFF) + bytes(16)), "a connect request with a huge password")
     c.read_connect()
-    c.expect_closed(seconds=0.5)
+    c.expect_closed()
 
 
 def test_ahead_of_the_server(w):
@@ -58,9 +61,9 @@ def test_ahead_of_the_server(w):
     w.connect("negative", last_zxid=-1).exists("/alive")
     for extra in (10, 1 << 32, (1 << 62)):
         c = w.connect(f"ahead{extra}", last_zxid=w.last_zxid() + extra)
-        c.expect_closed(seconds=1.0)
+        c.expect_closed()
     c = w.connect("again", like=a, last_zxid=w.last_zxid() + 100)
-    c.expect_closed(seconds=1.0)
+    c.expect_closed()
     a.exists(w.root)
 
 
@@ -69,14 +72,14 @@ def test_wrong_password(w):
     a = w.top()
     a.create(w.path("e"), flags=1)
     b = w.connect("b", session=a.session, password=b"x" * 16)
-    b.expect_closed(seconds=2.0)
+    b.expect_closed()
     a.exists(w.path("e"))
     c = w.connect("c", session=a.session, password=b"")
-    c.expect_closed(seconds=2.0)
+    c.expect_closed()
     d = w.connect("d", session=a.session, password=bytes(16), read_only=False)
-    d.expect_closed(seconds=2.0)
+    d.expect_closed()
     n = w.connect("n", session=a.session, password=None)
-    n.expect_closed(seconds=2.0)
+    n.expect_closed()
     e = w.connect("e", like=a)
     e.exists(w.path("e"))
 
@@ -85,9 +88,9 @@ def test_unknown_session(w):
     """A session that the server does not know, with a password that would be right for it."""
     for name, session in (("one", 1), ("high", 0x7F00000000000001), ("minus", -1), ("least", -(1 << 63))):
         c = w.connect(name, session=session, password=f.session_password(session))
-        c.expect_closed(seconds=2.0)
+        c.expect_closed()
     c = w.connect("again", session=12345, password=bytes(16), read_only=True)
-    c.expect_closed(seconds=2.0)
+    c.expect_closed()
 
 
 def test_reconnect(w):
@@ -107,7 +110,7 @@ def test_reconnect(w):
     d.exists("/alive")
     d.close()
     e = w.connect("e", like=d)
-    e.expect_closed(seconds=2.0)
+    e.expect_closed()
     g = w.connect("g")
     g.children2(w.root)
 
@@ -125,8 +128,8 @@ def test_session_moved(w):
     c = w.connect("c", like=b)
     d = w.connect("d", like=c)
     d.exists(w.path("e"))
-    b.expect_closed(seconds=2.0)
-    c.expect_closed(seconds=2.0)
+    b.expect_closed()
+    c.expect_closed()
     d.close()
     g = w.connect("g")
     g.exists(w.path("e"))
@@ -160,7 +163,7 @@ def test_expiry(w):
     a.children2(w.root)
     a.exists(w.path("e1"))
     c = w.connect("c", like=b)
-    c.expect_closed(seconds=2.0)
+    c.expect_closed()
     b.session_over = True
 
 
@@ -171,16 +174,15 @@ def test_expiry_of_a_live_connection(w):
     b.create(w.path("e"), flags=1)
     a.exists(w.path("e"), True)
     a.events(1, "the ephemeral node goes")
-    b.expect_closed(seconds=5.0)
+    b.expect_closed()
     b.session_over = True
     a.exists(w.path("e"))
     c = w.connect("c", like=b)
-    c.expect_closed(seconds=2.0)
+    c.expect_closed()
 
 
 def test_pings_keep_it_alive(w):
     """Regular pings keep a session alive well beyond its timeout."""
-    import time
     a = w.top(timeout=2000)
     a.create(w.path("e"), flags=1)
     for _ in range(8):
@@ -201,7 +203,7 @@ def test_close(w):
     a.exists(w.path("e"))
     a.children2(w.root)
     c = w.connect("c", like=b)
-    c.expect_closed(seconds=2.0)
+    c.expect_closed()
     d = w.connect("d")
     d.create(w.path("e"), flags=1)
     d.get(w.path("e"), True)
@@ -239,13 +241,13 @@ def test_ephemeral_owner(w):
 def test_without_a_session(w):
     """A connection that never asks for a session is dropped after nio.sessionlessCnxnTimeout."""
     a = w.socket("a")
-    a.expect_closed("never said anything", seconds=6.0)
+    a.expect_closed("never said anything")
     b = w.socket("b")
     b.send_raw(f.i32(44)[:2], "half a length")
-    b.expect_closed("half a length, then nothing", seconds=6.0)
+    b.expect_closed("half a length, then nothing")
     c = w.socket("c")
     c.send_raw(f.frame(f.connect_request())[:20], "half a connect request")
-    c.expect_closed("half a connect request, then nothing", seconds=6.0)
+    c.expect_closed("half a connect request, then nothing")
 
 
 @pytest.mark.config("crowd")
@@ -255,7 +257,7 @@ def test_too_many_connections(w):
     w.connect("c3").exists("/alive")
     for n in range(3):
         d = w.socket(f"d{n}")
-        d.expect_closed("one too many", seconds=2.0)
+        d.expect_closed("one too many")
     for c in open_ones:
         c.exists("/alive")
     open_ones[0].close()
@@ -263,13 +265,13 @@ def test_too_many_connections(w):
     def admitted():
         probe = f.Socket(w.server.host, w.server.port)
         probe.send(f.frame(f.connect_request()))
-        answer = probe.receive(1.0)
+        answer = probe.receive(ANSWER_SECONDS)
         if answer in (f.CLOSED, f.SILENT):
             probe.close()
             return False
         session = f.decode_connect(answer)[2][2]
         probe.send(f.frame(f.request(1, Op.CLOSE_SESSION)))
-        while probe.receive(1.0) not in (f.CLOSED, f.SILENT):
+        while probe.receive(ANSWER_SECONDS) not in (f.CLOSED, f.SILENT):
             pass
         probe.close()
         return session != 0

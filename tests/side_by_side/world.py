@@ -14,15 +14,18 @@ Connections may be on different threads, so a read right after another client's 
 Events that arrive before that response go at the start of the step, so the steps of two traces always line up.
 """
 
+import re
 import time
 from contextlib import contextmanager
 
 from tests.lib import frames as f
 from tests.lib.frames import CLOSED, SILENT, Op
 from tests.lib.servers import four_letters
+from tests.lib.wait import wait_for
 
-ANSWER_SECONDS = 6.0         # how long an answer may take before it counts as "silent"
+ANSWER_SECONDS = 20.0        # how long an answer may take before it counts as "silent"
 ANSWER_SECONDS_BROKEN = 0.5  # the same for a connection that has timed out before
+CLOSE_SECONDS = 6.0          # less than the 10 s after which a connection without a session times out
 BARRIER_XID = 0x70000000
 
 OP_NAMES = {value: name.lower() for name, value in vars(Op).items() if isinstance(value, int)}
@@ -71,15 +74,8 @@ class World:
 
     def last_zxid(self):
         """Returns the server's last zxid from `srvr`. Retries if the server is at its connection limit."""
-        deadline = time.monotonic() + 5.0
-        while True:
-            answer = four_letters(self.server.host, self.server.port, b"srvr").decode()
-            for line in answer.splitlines():
-                if line.startswith("Zxid: 0x"):
-                    return int(line[8:], 16)
-            if time.monotonic() > deadline:
-                raise RuntimeError(f"srvr shows no zxid: {answer!r}")
-            time.sleep(0.05)
+        found = wait_for("srvr shows a zxid", lambda: re.search(r"^Zxid: 0x(\w+)", self.server.four_letters("srvr"), re.MULTILINE))
+        return int(found[1], 16)
 
     # --- connections ---
 
@@ -106,7 +102,7 @@ class World:
         """Records the response to a four-letter command. By default these are its lines; `shape` can convert the text
         to other lines or to groups of fields."""
         try:
-            answer = four_letters(self.server.host, self.server.port, word)
+            answer = four_letters(self.server.host, self.server.port, word, ANSWER_SECONDS)
         except OSError as error:
             self.record("4lw", word.decode("latin-1"), [{"kind": "4lw", "error": type(error).__name__}])
             return ""
@@ -143,6 +139,8 @@ class World:
         for connection in self.connections:
             connection.tidy()
         self.record("end", "zxids consumed", [{"kind": "value", "value": self.zxid(self.last_zxid())}])
+        # The expiry of a forgotten session would consume a zxid in a later scenario.
+        wait_for("all sessions have ended", lambda: self.server.mntr().get("zk_global_sessions", "0") == "0")
 
 
 class Connection:
@@ -301,7 +299,7 @@ class Connection:
         self.sock.send(data)
         collected = before + self._collect(sum(entry[4] for entry in queue))
         if then_closed and not self.gone:
-            collected += self._until_closed(1.5)
+            collected += self._until_closed(CLOSE_SECONDS)
         self.world.record(self.who, f"{what} [{'; '.join(entry[3] for entry in queue)}]", collected)
 
     def send_raw(self, data, what, waiting=()):
@@ -357,14 +355,14 @@ class Connection:
                 return collected + [{"kind": payload}]
             collected.append(self._decode(payload)[0])
 
-    def expect_closed(self, what="closed by the server", seconds=4.0, leave_out=None):
+    def expect_closed(self, what="closed by the server", leave_out=None):
         """Records all frames until the server closes the connection, or records that it stays open. Responses with the
         error `leave_out` are optional and not recorded."""
-        collected = [frame for frame in self._until_closed(seconds) if leave_out is None or frame.get("err") != leave_out]
+        collected = [frame for frame in self._until_closed(CLOSE_SECONDS) if leave_out is None or frame.get("err") != leave_out]
         self.world.record(self.who, what, collected)
 
     def aftermath(self, seconds=0.3):
-        """Records whether the server now closes the connection on its own."""
+        """Like `expect_closed`, but waits only briefly, because at least one server keeps the connection open."""
         self.world.record(self.who, "and then", self._until_closed(seconds))
 
     def expect_silent(self, what="nothing comes", seconds=0.3):
@@ -392,7 +390,7 @@ class Connection:
         except OSError:
             return
         sock.send(f.frame(f.connect_request(session=self.session, password=self.password)))
-        if sock.receive(2.0) not in (CLOSED, SILENT):
+        if sock.receive(ANSWER_SECONDS) not in (CLOSED, SILENT):
             self._say_close(sock)
         sock.close()
 
@@ -400,7 +398,7 @@ class Connection:
         """Sends closeSession on this socket. Returns whether the server responded."""
         sock.send(f.frame(f.request(2_000_000, Op.CLOSE_SESSION)))
         answered = False
-        deadline = time.monotonic() + 1.5
+        deadline = time.monotonic() + CLOSE_SECONDS
         while (payload := sock.receive(max(0.0, deadline - time.monotonic()))) not in (CLOSED, SILENT):
             answered |= payload[:4] == f.i32(2_000_000)
         sock.close()
@@ -521,8 +519,9 @@ class Connection:
         self.sock.send(f.frame(f.request(xid, Op.CLOSE_SESSION)))
         collected = before + self._collect(1)
         if not self.gone:
-            collected += self._until_closed(1.5)
-        self.session_over = True
+            collected += self._until_closed(CLOSE_SECONDS)
+        # If the connection was already closed, the session is still open.
+        self.session_over |= any(frame.get("xid") == xid for frame in collected)
         self.world.record(self.who, "close", collected)
 
 
