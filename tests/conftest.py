@@ -79,6 +79,7 @@ NEEDS = {
     "chromium": Need(programs("chromium"), "install chromium"),
     "prometheus": Need(files(f"{TEST_ENV}/prometheus/promtool"), "run tests/lib/setup"),
     "debhelper": Need(programs("dh", "dpkg-buildpackage"), "install debhelper and build-essential"),
+    "curl": Need(programs("curl"), "install curl"),
     "openssl": Need(programs("openssl"), "install openssl"),
     "iproute2": Need(programs("ip", "nsenter", "unshare"), "install iproute2 and util-linux"),
     "e2fsprogs": Need(programs("mkfs.ext4"), "install e2fsprogs"),

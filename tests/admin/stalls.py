@@ -9,6 +9,8 @@ import signal
 
 import pytest
 
+from tests.lib.wait import wait_for
+
 PTRACE_DETACH, PTRACE_SEIZE, PTRACE_INTERRUPT, WAIT_ALL = 17, 0x4206, 0x4207, 0x40000000
 # With short ticks, a thread counts as late after 2 s and as stuck after 5 s.
 SHORT_TICKS = {"tickTime": 100, "maxSessionTimeout": 40_000, "preAllocSize": 1024}
@@ -24,7 +26,9 @@ def frozen(server, thread_name):
     def ptrace(request):
         return ctypes.CDLL(None).ptrace(*map(ctypes.c_long, (request, thread, 0, 0))) == 0
 
-    thread = next(int(os.path.basename(task)) for task in glob.glob(f"/proc/{server.pid}/task/*") if name(task) == thread_name)
+    # A new thread names itself when it first runs.
+    tasks = wait_for(thread_name, lambda: [task for task in glob.glob(f"/proc/{server.pid}/task/*") if name(task) == thread_name])
+    thread = int(os.path.basename(tasks[0]))
     if not ptrace(PTRACE_SEIZE):
         pytest.skip("ptrace is not permitted")
     assert ptrace(PTRACE_INTERRUPT)

@@ -474,6 +474,7 @@ def roles(server):
 
 
 @pytest.mark.chromium
+@pytest.mark.full
 def test_ensemble(browser, new_ensemble):
     """A follower shows all members without configuration: healthy, with one member down, without quorum, and offline."""
     ensemble = with_consoles(new_ensemble, ["zoo"] * 3, "hosts")
@@ -527,6 +528,7 @@ def test_shared_host(new_ensemble):
 
 
 @pytest.mark.apache
+@pytest.mark.full
 def test_mixed(new_ensemble):
     """An Apache member answers `srvr`."""
     ensemble = with_consoles(new_ensemble, ["zoo", "apache"], "hosts")

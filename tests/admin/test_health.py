@@ -208,10 +208,11 @@ def test_synchronization(patient_ensemble, cleanup):
 @pytest.mark.apache
 def test_status_of_apache(patient_ensemble):
     """`status` understands both ports of an Apache member, with and without a quorum."""
-    ensemble = patient_ensemble(["zoo", "apache"])
+    # A cold JVM may open its quorum port after our member has given up. The next election then begins after initLimit.
+    ensemble = patient_ensemble(["zoo", "apache"], initLimit=40)
     apache = ensemble[2]
     apache.class_path += ":/usr/share/java/servlet-api.jar"
-    ensemble.start()
+    ensemble.start(seconds_max=120)
     for address in (apache.address, admin_address(apache)):
         output = wait_status("healthy", address)
         assert (column(output, "id"), column(output, "role"), output["voters"]) == ([2], [apache.mode()], 2), output

@@ -145,7 +145,7 @@ def test_few_descriptors(start_admin, cleanup):
 def test_small_address_space(start_admin):
     """Under the smallest `ulimit -v`, the HTTP threads leave enough address space for writes, and an oversized listing fails."""
     limit = str(512 << 20)
-    server = start_admin({"tickTime": 100, "zoo.shards": 1}, launch=["--limit", "AS", limit, limit])
+    server = start_admin({"tickTime": 100, "maxSessionTimeout": 40_000, "zoo.shards": 1}, launch=["--limit", "AS", limit, limit])
     paths = [f"/commands/{name}" for name in ("mntr", "cons", "dirs", "envi", "conf", "srvr")] * 10
     with ThreadPoolExecutor(8) as pool:
         assert set(pool.map(lambda path: fetch(server, path).status, paths)) == {200}

@@ -24,8 +24,8 @@ pytestmark = pytest.mark.kazoo_suite
 
 SUITE = Path(TEST_ENV, "kazoo-suite")
 IS_RECORDING = os.environ.get("ZOO_KAZOO_RECORD") == "1"
-# The part of the default suite: the number of servers, and the file.
-DEFAULT = {(1, "test_client"), (1, "test_election"), (3, "test_connection")}
+# The parts that run by default: the number of servers, and the file.
+DEFAULT = {(1, "test_client"), (3, "test_connection")}
 TRIES_MAX = 3
 # More failures than this in one file are not caused by timing, so they are not retried.
 RETRIED_MAX = 10
@@ -74,8 +74,8 @@ def port_offset(servers):
             return first
 
 
-def run(folder, servers, targets):
-    """Runs these tests in another pytest. Maps each to its outcome and its message."""
+def run(folder, servers, arguments):
+    """Runs another pytest. Maps each of its tests to its outcome and its message."""
     # With CI, the suite adds delays.
     environment = {key: value for key, value in os.environ.items() if key != "CI" and not key.startswith("PYTEST_")} | {
         "ZOO_SERVER": zoo_binary(), "ZOOKEEPER_CLASSPATH": NETTY_CLASS_PATH, "ZOOKEEPER_VERSION": "3.8.0",
@@ -88,7 +88,7 @@ def run(folder, servers, targets):
     report = folder / "report.xml"
     report.unlink(missing_ok=True)
     command = [sys.executable, "-W", "ignore", "-m", "pytest", "-p", "no:cacheprovider", "-o", "log_cli=false", "--color=no",
-               "--tb=short", "--show-capture=no", "--timeout=60", f"--junitxml={report}", *targets]
+               "--tb=short", "--show-capture=no", "--timeout=60", f"--junitxml={report}", *arguments]
     process = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, cwd=SUITE, start_new_session=True)
     try:
         process.wait()
@@ -126,10 +126,13 @@ def test_kazoo_baseline_has_all_files():
     pytest.param(servers, file, id=f"{name}-{file.removeprefix('test_')}", marks=() if (servers, file) in DEFAULT else pytest.mark.full)
     for servers, name in ((1, "standalone"), (3, "cluster")) for file in sorted(set(map(file_of, passing(servers))))])
 def test_kazoo_suite(tmp_path, servers, file):
-    results = run(tmp_path, servers, [f"kazoo/tests/{file}.py"])
+    target = f"kazoo/tests/{file}.py"
     if IS_RECORDING:
-        record(servers, file, results)
+        record(servers, file, run(tmp_path, servers, [target]))
         return
+    # The tests that fail with Apache would only wait for their timeouts.
+    failing = [f"--deselect={node_id(test)}" for test, outcome in baseline(servers).items() if outcome == "failed"]
+    results = run(tmp_path, servers, [target, *failing])
     expected = [test for test in passing(servers) if file_of(test) == file]
 
     def worse():

@@ -34,6 +34,7 @@ JAVA_TLS = [
     "zookeeper.client.secure=true", "zookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty",
     f"zookeeper.ssl.keyStore.location={store('server_keytool.jks')}", f"zookeeper.ssl.keyStore.password={PASSWORD}",
     f"zookeeper.ssl.trustStore.location={store('trust.jks')}", f"zookeeper.ssl.trustStore.password={PASSWORD}"]
+QUICK_HANDSHAKE_TIMEOUT = {"nio.sessionlessCnxnTimeout": "2000"}
 only_ours = pytest.mark.parametrize("kind", ["zoo"])
 
 
@@ -54,8 +55,7 @@ def start(kind, start_server):
 
 @pytest.fixture
 def tls_server(start):
-    # The longest timeout is short, so that rejections show quickly.
-    keys = {"serverCnxnFactory": "org.apache.zookeeper.server.NettyServerCnxnFactory", "nio.sessionlessCnxnTimeout": "2000"}
+    keys = {"serverCnxnFactory": "org.apache.zookeeper.server.NettyServerCnxnFactory"}
     return lambda config=(), **stores: start(keys | tls_keys(**stores) | dict(config))
 
 
@@ -221,7 +221,7 @@ def test_tls_much_data(tls_server):
 
 def test_tls_neighbours(tls_server):
     """Plain text on the TLS port and TLS on the plain port close only those connections."""
-    server = tls_server()
+    server = tls_server(QUICK_HANDSHAKE_TIMEOUT)
     good = connect(server)
     for junk in [b"ruok", b"stat", frames.frame(frames.connect_request()), b"GET / HTTP/1.1\r\n\r\n", b"\x16\x03\x01\xff\xff" * 9,
                  b"\x16\x03\x01\x00\x05hello", bytes(5000), b"\x80\x2e\x01\x03\x01"]:
@@ -237,7 +237,7 @@ def test_tls_neighbours(tls_server):
 @only_ours  # Debian's server reads the limit before it knows that the port uses TLS, so it enforces none.
 def test_tls_stalled_handshakes(tls_server, cleanup):
     """Handshakes beyond the limit are closed at once, and the others time out."""
-    server = tls_server({"netty.server.outstandingHandshake.limit": "3"})
+    server = tls_server(QUICK_HANDSHAKE_TIMEOUT | {"netty.server.outstandingHandshake.limit": "3"})
     good, hello, stalled = connect(server), client_hello(), []
     parts = itertools.cycle([hello[:1], hello[:40], hello[:-1]])
 
@@ -320,7 +320,7 @@ def put_load(tls_server):
     """Runs a client's load on a server: large pipelined responses, with watch events among them. The session timeout is
     a minute. So no ping rescues a client that waits for bytes that its TLS library has already buffered."""
     def run(program, *arguments):
-        server = tls_server({"nio.sessionlessCnxnTimeout": "10000"})
+        server = tls_server()
         done = subprocess.run([*program, f"localhost:{server.secure_port}", *arguments], stdout=subprocess.PIPE,
                               stderr=subprocess.STDOUT, timeout=60, text=True, errors="replace")
         assert done.returncode == 0 and "answers, 20 events" in done.stdout, done.stdout[-3000:]
@@ -499,6 +499,7 @@ def test_sasl_in_order(sasl_server):
 
 @pytest.mark.apache
 @pytest.mark.kazoo
+@pytest.mark.filterwarnings("ignore:Passing SASL configuration")
 def test_sasl_real_clients(sasl_server, tmp_path):
     """kazoo both ways, and zkCli."""
     from kazoo.exceptions import AuthFailedError

@@ -186,8 +186,10 @@ CLI_MT_SCRIPT = [
     ("quit", ["Quitting"]),
 ]
 
-SHELLS = pytest.mark.parametrize("shell", [pytest.param([ZKCLI], id="zkcli", marks=pytest.mark.apache),
-                                           pytest.param([zoo_binary(), "shell"], id="shell")])
+
+def both_shells(*zkcli_marks):
+    return pytest.mark.parametrize("shell", [pytest.param([ZKCLI], id="zkcli", marks=[pytest.mark.apache, *zkcli_marks]),
+                                             pytest.param([zoo_binary(), "shell"], id="shell")])
 
 
 @pytest.fixture
@@ -236,7 +238,7 @@ def run_script(spawn, command, script, address):
     assert client.wait(WAIT_SECONDS_MAX) == 0
 
 
-@SHELLS
+@both_shells()
 def test_script(spawn, shell, address):
     run_script(spawn, [*shell, "-server", address], ZKCLI_SCRIPT, address)
 
@@ -246,7 +248,7 @@ def test_cli_mt(spawn, address):
     run_script(spawn, [CLI_MT, address], CLI_MT_SCRIPT, address)
 
 
-@SHELLS
+@both_shells(pytest.mark.full)
 def test_single_commands(spawn, shell, address):
     for words, code, pattern in ZKCLI_ALONE:
         client = spawn([*shell, "-server", address, *words], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)

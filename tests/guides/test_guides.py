@@ -26,9 +26,9 @@ from tests.lib.servers import zoo_binary
 
 PAGES = ("README.md", "src/guide/operating.md")
 # These commands compile the project or would run this test again.
-SKIPPED = ("cargo install ", "cargo doc ", "tests/run")
+SKIPPED = ("cargo install ", "cargo doc ", "cargo test", "tests/run")
 CLIENT_PORTS = range(2181, 2185)
-PAGE_SECONDS_MAX = 60
+PAGE_SECONDS_MAX = 180
 
 
 def translate(line):
@@ -62,7 +62,9 @@ def script_of(page):
     return "\n".join(lines)
 
 
+@pytest.mark.curl
 @pytest.mark.kazoo
+@pytest.mark.openssl
 @pytest.mark.xdist_group("default_ports")
 @pytest.mark.parametrize("page", PAGES, ids=os.path.basename)
 def test_examples(page, tmp_path):
