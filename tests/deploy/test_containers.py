@@ -176,7 +176,7 @@ def test_volumes_of_apache(docker):
     elsewhere = docker.attempt("run", "--rm", "-v", f"{data}:/bitnami/zookeeper/data", image.NAME, "true")
     assert "ignoring the data in /bitnami/zookeeper/data" in elsewhere.stderr, elsewhere
     config = box.write("zoo.cfg", "dataDir=/data\ndataLogDir=/datalog\nclientPort=2181\n4lw.commands.whitelist=conf\ntickTime=1234\n")
-    with docker.server(*volumes, "-v", f"{config}:/conf/zoo.cfg:ro", "-e", "ZOO_TICK_TIME=999"), kazoo(box) as client:
+    with docker.server(*volumes, "-v", f"{config}:/conf/zoo.cfg:ro", "-e", "ZOO_TICK_TIME=999"), kazoo(box) as client, box.network():
         assert client.get("/new")[0] == b"ours" and "tickTime=1234" in client.command(b"conf")
 
 
