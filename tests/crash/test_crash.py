@@ -1,6 +1,6 @@
 """Repeatedly kills a server under load with SIGKILL, and checks the state that it recovers.
 
-ZOO_CRASH_SEED repeats a load. ZOO_CRASH_ROUNDS sets the length of `test_crash[long]`.
+ZOO_TEST_SEED repeats a load. ZOO_CRASH_ROUNDS sets the length of `test_crash[long]`.
 
 Each round starts the server, compares all znodes with the acknowledged writes, resumes the sessions, runs a load, and
 sends kill -9 at a random time. Some rounds also kill the server during recovery. The load has several concurrent,
@@ -188,8 +188,8 @@ class Writer:
                 break
         if difference is not None:
             raise AssertionError(f"writer {self.number}, with {len(self.on_its_way)} requests in flight: no prefix of them explains "
-                        f"the state. With none: {first_difference}. With all: {difference}. In flight: "
-                        f"{[what for what, _, _ in self.on_its_way][:8]}")
+                                 f"the state. With none: {first_difference}. With all: {difference}. In flight: "
+                                 f"{[what for what, _, _ in self.on_its_way][:8]}")
         state.learn(actual, shared)
         self.acked = state
         if closed:
@@ -293,9 +293,8 @@ def check_digest(server, client, tree):
 # --- rounds --------------------------------------------------------------------------------------------
 
 class Crash:
-    def __init__(self, server):
-        seed = int(os.environ.get("ZOO_CRASH_SEED", random.randrange(1 << 32)))
-        print(f"ZOO_CRASH_SEED={seed}, data in {server.folder}")
+    def __init__(self, server, seed):
+        print(f"data in {server.folder}")
         self.server = server
         self.chance = random.Random(seed)
         self.writers = [Writer(number, random.Random(f"{seed}/{number}")) for number in range(WRITERS)]
@@ -412,9 +411,9 @@ class Crash:
 
 
 @pytest.fixture
-def new_crash(new_server, tmp_path):
+def new_crash(new_server, tmp_path, seed):
     """pytest keeps the `tmp_path` of a failed test."""
-    return lambda kind="zoo": Crash(new_server(CONFIG, kind, folder=str(tmp_path)))
+    return lambda kind="zoo": Crash(new_server(CONFIG, kind, folder=str(tmp_path)), seed)
 
 
 @pytest.mark.parametrize("kind, rounds", [

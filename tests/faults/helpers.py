@@ -9,7 +9,7 @@ from tests.lib.client import NODE_EXISTS, OK, Client, Gone
 from tests.lib.wait import WAIT_SECONDS_MAX, wait_for
 
 KIB, MIB, GIB = 1 << 10, 1 << 20, 1 << 30
-SEED = int(os.environ.get("ZOO_FAULTS_SEED", "1"))
+SEED = int(os.environ.get("ZOO_TEST_SEED", "1"))
 # Options of launch.py. ONLY_PIDS is systemd's ProcSubset=pid.
 NO_PROC, NO_SYS = ["--mount", "tmpfs", "", "/proc"], ["--mount", "tmpfs", "", "/sys"]
 ONLY_PIDS = ["--mount", "proc", "subset=pid", "/proc"]

@@ -198,7 +198,7 @@ def free_space(folder):
     return free.f_bavail * free.f_frsize
 
 
-@pytest.mark.parametrize("megabytes", [8, 30, 90])
+@pytest.mark.parametrize("megabytes", [8, 30, pytest.param(90, marks=pytest.mark.full)])
 def test_small_disks(new_server, mount, megabytes):
     """With default settings on a small disk, clients can connect and write, and the disk is not reported full early."""
     promises = Promises()

@@ -4,6 +4,8 @@ import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from tests.faults.helpers import GIB, limit
 from tests.lib.client import OK, SYSTEM_ERROR, Client
 from tests.lib.frames import Op, Reader, path_watch, set_watches_body, string
@@ -26,6 +28,7 @@ def with_long_ephemerals(server, megabytes):
     return owner
 
 
+@pytest.mark.full
 def test_listings_of_too_many_ephemerals(start_server):
     """Paths fill a third of 1 GiB: `dump`, getChildren and getEphemerals are refused, and the console shows a page."""
     server = limited_server(start_server)

@@ -40,6 +40,7 @@ def refuses_and_resumes(server):
 
 
 @pytest.mark.cgroups
+@pytest.mark.full
 def test_memory_of_a_control_group(start_server, cgroup):
     """Near the limit of a parent control group, creates are rejected and deletes work. Then creates resume."""
     server = start_server(CONFIG, launch=cgroup(GIB))
@@ -47,10 +48,13 @@ def test_memory_of_a_control_group(start_server, cgroup):
     print(f"memory: 1 GiB in a control group took {count} znodes of 500 KB, then creates were refused")
 
 
-def test_address_space(start_server, new_server):
-    """The same with `ulimit -v`, and a clear error if the limit is too low to start."""
-    server = start_server(CONFIG, launch=limit("AS", GIB))
-    refuses_and_resumes(server)
+@pytest.mark.full
+def test_address_space(start_server):
+    """The same with `ulimit -v`."""
+    refuses_and_resumes(start_server(CONFIG, launch=limit("AS", GIB)))
+
+
+def test_address_space_too_small_to_start(new_server):
     code, said = new_server(CONFIG, launch=limit("AS", GIB // 4)).fails_to_start()
     assert code > 0 and "ulimit -v" in said
 
@@ -60,7 +64,8 @@ def test_address_space(start_server, new_server):
 @pytest.mark.parametrize("hidden", [
     ONLY_PIDS,
     # A container sees its own limit at the top of /sys/fs/cgroup.
-    [*NO_PROC, "--mount", "tmpfs", "", "/sys/fs/cgroup", "--write", "/sys/fs/cgroup/memory.max", str(256 * MIB)],
+    pytest.param([*NO_PROC, "--mount", "tmpfs", "", "/sys/fs/cgroup", "--write", "/sys/fs/cgroup/memory.max", str(256 * MIB)],
+                 marks=pytest.mark.full),
 ], ids=["only_pids", "container"])
 def test_memory_limit_with_hidden_proc(start_server, cgroup, hidden):
     """Without /proc/meminfo, and without any /proc, creates are rejected before the kernel kills the server."""
@@ -123,6 +128,7 @@ def test_requests_that_never_end(start_server):
 
 
 @pytest.mark.cgroups
+@pytest.mark.full
 def test_answers_that_nobody_takes(start_server, cgroup):
     """1 GiB, and 40 clients that list 100,000 children and do not read: the server survives and serves others."""
     server = start_server(CONFIG, launch=cgroup(GIB))

@@ -96,6 +96,7 @@ def test_slow_reader(start_server):
           f"{grown:.0f} MB at most, closed at the end of its session")
 
 
+@pytest.mark.full
 def test_slow_reader_behind_a_write(start_server):
     """The same with a write before the reads, so that they wait and then become ready all at once."""
     server = start_server(CONFIG)
@@ -213,7 +214,7 @@ def test_frozen_watcher(start_server):
     server.check_healthy()
 
 
-@pytest.fixture(params=["plain", "tls", "leader", "follower", "observer"])
+@pytest.fixture(params=["plain", "tls", "follower", *(pytest.param(role, marks=pytest.mark.full) for role in ("leader", "observer"))])
 def connect(request, start_server, new_ensemble):
     """Opens sessions, in each way that a client can reach a server."""
     if request.param in ("plain", "tls"):

@@ -125,6 +125,7 @@ def test_http_slow_requests(arena):
     arena.check_flood(beginnings * 500, trickle)
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_http_handshakes(arena):
     """300 TLS handshakes begin at once and are never finished: HTTPS still works."""
@@ -155,6 +156,7 @@ def test_http_malformed_requests(arena):
     arena.check_memory(lambda: arena.check_latency(strike, rounds=2))
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_http_pipelining(arena):
     """Connections pipeline 1,000 requests each for probes, metrics and the console, and read nothing."""
@@ -164,6 +166,7 @@ def test_http_pipelining(arena):
     arena.check_flood([get(path, method) * 1000 for path in PATHS for method in ("GET", "HEAD")] * 20)
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_http_listings_that_nobody_reads(arena):
     """With 2,000 sessions, 10,000 ephemerals and 100,000 watches, 120 connections request listings and do not read them."""

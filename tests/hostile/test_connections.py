@@ -26,6 +26,7 @@ def sockets(server, count, port=None):
 
 # --- without TLS ---------------------------------------------------------------------------------------
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_one_byte_at_a_time(arena):
     """300 connections send a handshake and a request byte by byte: no delay for others, and little memory."""
@@ -92,6 +93,7 @@ def ask_unread(arena, words, connections):
     return strike
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_four_letters_that_nobody_reads(arena):
     """With 1,000 connections, 200 unread responses each to `cons`, `dump`, `mntr`, `stat` and `srvr` delay no one."""
@@ -131,6 +133,7 @@ def test_garbage_at_the_client_port(arena):
 
 # --- with TLS ------------------------------------------------------------------------------------------
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_handshakes_at_once(arena):
     """500 TLS handshakes begin at once and are never finished: connected clients are served between them."""
@@ -163,6 +166,7 @@ def test_handshakes_in_pieces(arena):
     arena.check_latency(strike, rounds=2)
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_broken_records_while_answers_wait(arena):
     """A TLS client requests 50 MB, reads nothing and sends corrupted records: only its connection is closed."""

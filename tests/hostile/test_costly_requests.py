@@ -64,7 +64,7 @@ def set_up_quota(client, parent):
     return quota
 
 
-@pytest.mark.parametrize("kind", ["stats", "limits"])
+@pytest.mark.parametrize("kind", ["stats", pytest.param("limits", marks=pytest.mark.full)])
 @pytest.mark.quiet
 def test_quota_text(arena, kind):
     """A quota's statistics or limits hold 900 KB of text, digits, signs or separators: writes below it delay no one."""
@@ -95,6 +95,7 @@ def test_quota_text_at_restart(arena):
     assert seconds[1] <= 2 * seconds[0] + 0.5, f"the restart took {seconds[1]:.2f} s, without the attack {seconds[0]:.2f} s"
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_quota_above_many_znodes(arena):
     """Quotas above 100,000 znodes are created and deleted, also 200 times in one multi: counting them delays no one."""
@@ -115,6 +116,7 @@ def test_quota_above_many_znodes(arena):
     arena.check_latency(lambda: client.ask(Op.MULTI, again), rounds=2)
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_quotas_on_deep_subtrees_in_turn(arena):
     """One multi sets and removes quotas on two subtrees with paths of 64 KB, 20 times in turn: neither is counted again."""
@@ -184,6 +186,7 @@ def test_auth_entries_of_long_identities(arena):
     auth_expansion(arena, [b"u" * 900_000], 500)
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_auth_entries_of_many_identities(arena):
     """10,000 `auth` entries for 100 identities: the list is rejected before it expands to a million entries."""
@@ -220,6 +223,7 @@ def use_a_thousand_credentials(server):
     other.end()
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_credentials_without_end(arena):
     """A connection may add and use 1,000 credentials. Megabytes of them may be rejected, and their memory is bounded."""
@@ -236,6 +240,7 @@ def test_credentials_without_end(arena):
     arena.check_latency(strike, rounds=2)
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_identities_through_a_follower(members):
     """A client of a follower writes with 2 MB of identities: the leader does not close the follower's connection. 1,000 short ones work."""
@@ -266,6 +271,7 @@ def test_auth_entries_through_a_follower(members):
 
 # --- watches -------------------------------------------------------------------------------------------
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_watches_on_long_paths(arena):
     """Ten clients set 300 watches of each kind on paths of 900 KB: the server does not keep 300 MB for them."""
@@ -283,6 +289,7 @@ def test_watches_on_long_paths(arena):
         arena.check_latency(strike, rounds=1)
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_watches_set_again(arena):
     """SetWatches2 with 80,000 paths (existing, missing, old, new): proportional events and watches, and no delay."""
@@ -301,6 +308,7 @@ def test_watches_set_again(arena):
         arena.check_latency(strike, rounds=1)
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_watchers_of_one_znode(arena):
     """500 connections watch one znode in every way, and it changes: the events delay nobody."""
@@ -383,6 +391,7 @@ def change_below_watchers(arena, top, watched, acls=lambda number: OPEN):
     return len(watchers[-1].events)
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_different_events_for_different_watchers(arena):
     """One multi changes 10,000 znodes in two subtrees in turn, each with 150 recursive watchers: nobody waits, no event is late."""
@@ -390,6 +399,7 @@ def test_different_events_for_different_watchers(arena):
     assert events == 10_000, f"{events} of 10,000 events came before the response"
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_events_that_watchers_may_not_see(arena):
     """200 recursive watchers may see one in 100 of 10,000 changes, and each has its own ACL: nobody waits for the checks."""
@@ -426,12 +436,14 @@ def change_watched_znodes(arena, top, watched_by):
         watcher.socket.close(reset=True)
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_many_watches_of_the_same_watchers(arena):
     """300 clients each watch all 10,000 znodes that one multi changes: three million one-shot watches delay nobody."""
     change_watched_znodes(arena, "/same", lambda number, paths: paths)
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_many_watches_of_different_watchers(arena):
     """One multi fires three million one-shot watches, and neighboring znodes never have the same watchers: nobody waits."""
@@ -453,6 +465,7 @@ def test_multi_that_fails_at_its_end(arena):
         arena.check_latency(lambda: client.ask(Op.MULTI, body), rounds=2)
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_large_multis_of_many_clients(arena):
     """30 clients send a multi of 12,000 changes each: others wait for one of them, not for all."""
@@ -473,6 +486,7 @@ def test_multi_read_of_large_znodes(arena):
         arena.check_latency(lambda: client.ask(Op.MULTI_READ, body))
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_multi_of_checks(arena):
     """Repeated requests with 50,000 checks or reads each: no delay for others."""
@@ -484,6 +498,7 @@ def test_multi_of_checks(arena):
         arena.check_latency(lambda: may_refuse(lambda: client.ask(op, body)), rounds=2)
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_empty_multis(arena):
     """300,000 empty multis, 10,000 at a time: no delay for others."""
@@ -520,6 +535,7 @@ def test_deep_paths(arena):
     arena.check_latency(lambda: client.ask_all(Op.SET_DATA, [set_data_body(levels[-1], b"", -1)] * 500))
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_watches_on_every_level(arena):
     """All 6,000 ancestors of a znode are watched, and one multi changes it 80 times: no event compares all their paths."""
@@ -534,6 +550,7 @@ def test_watches_on_every_level(arena):
     arena.check_latency(lambda: ask_together([writer], Op.MULTI, changes))
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_children_that_nobody_reads(arena):
     """40 clients list 50,000 children with long names and do not read: no delay, and little memory, which is released."""
@@ -553,6 +570,7 @@ def test_children_that_nobody_reads(arena):
     arena.check_latency(strike, rounds=2)
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_questions_about_everything(arena):
     """getAllChildrenNumber, getEphemerals, whoAmI and reconfig at the maximum rate and size: no delay for others."""
@@ -577,6 +595,7 @@ def test_counts_of_many_clients(arena):
     arena.check_latency(lambda: ask_together(clients, Op.GET_ALL_CHILDREN_NUMBER, string("/counted"), 3))
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_quotas_and_counts_of_a_large_tree(arena):
     """One multi sets quotas on 100 subtrees of 4,500 znodes, and all 450,000 are counted: nobody waits for that."""

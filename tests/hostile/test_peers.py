@@ -226,6 +226,7 @@ def held(places, count):
             thread.join(20.0)
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_silence_at_the_ports_of_members(members):
     """600 silent connections to the leader's quorum port and to each election port do not keep out a follower that restarts."""
@@ -274,6 +275,7 @@ def test_garbage_at_the_ports_of_members(members):
     members.check_memory(strike, kept_mb=48)
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_votes_of_a_stranger(members):
     """Votes for other leaders arrive with the ids of all members and of strangers, in every state: the leader stays, nobody waits."""

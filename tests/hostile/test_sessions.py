@@ -18,6 +18,7 @@ def test_end_of_a_session_with_ephemerals(arena):
     arena.check_latency(client.end, rounds=1)
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_end_of_many_sessions_with_ephemerals(arena):
     """80 sessions with 1,000 ephemerals each are closed together: nobody waits while these are deleted."""
@@ -32,6 +33,7 @@ def test_end_of_many_sessions_with_ephemerals(arena):
     arena.check_latency(strike, rounds=1)
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_expiry_of_a_session_with_ephemerals(arena):
     """A session with 50,000 ephemerals expires while clients that do not read watch them: nobody else waits."""
@@ -47,6 +49,7 @@ def test_expiry_of_a_session_with_ephemerals(arena):
         watcher.socket.close(reset=True)
 
 
+@pytest.mark.full
 @pytest.mark.quiet
 def test_sessions_come_and_go(arena):
     """10,000 sessions are opened and closed, 250 at once: others are served meanwhile, and no memory is kept for them."""
