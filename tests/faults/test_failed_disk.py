@@ -130,6 +130,7 @@ def test_reserved_blocks_have_no_room(start_server):
     server.check_healthy()
 
 
+@pytest.mark.quiet  # the server also counts the operations that other load makes slow
 def test_hanging_disk_is_seen(start_server):
     """A disk operation that hangs for four seconds is logged and counted in mntr while it hangs, and counted once."""
     config = {"fsync.warningthresholdms": 500, "tickTime": 200}
