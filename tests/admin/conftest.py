@@ -2,14 +2,21 @@ import pytest
 
 from tests.admin import oracle
 from tests.lib.web import admin_keys
+from tests.takeover.releases import NEWEST, fetch
+
+
+@pytest.fixture(scope="module", params=["debian", pytest.param(NEWEST, marks=pytest.mark.full)])
+def release(request):
+    """The Apache release to compare with."""
+    return fetch(request.param)
 
 
 @pytest.fixture
 def start_admin(start_server):
-    """Like `start_server`, with an admin port."""
-    def start(config=(), kind="zoo", **options):
-        server = start_server(admin_keys() | dict(config), kind if kind == "zoo" else f"apache@{oracle.class_path()}", **options)
-        if kind == "apache":
+    """Like `start_server`, with an admin port. It runs our server, or this release of Apache's."""
+    def start(config=(), release=None, **options):
+        server = start_server(admin_keys() | dict(config), f"apache@{oracle.class_path(release)}" if release else "zoo", **options)
+        if release:
             oracle.wait_for_admin(server)
         return server
     return start

@@ -1,34 +1,27 @@
-"""Apache's AdminServer as the oracle: the newest release on this machine, with Debian's Jetty and Jackson.
-
-That is Debian's 3.8.0 unless later releases were fetched (see tests/README.md). 3.8.0 has no `snapshot` and `restore`.
-"""
+"""Apache's AdminServer as the oracle, with Debian's Jetty and Jackson. Debian's 3.8.0 has no `snapshot` and `restore`."""
 
 import contextlib
 
 from tests.lib.wait import wait_for
 from tests.lib.web import admin_keys, command
-from tests.takeover.apache import JARS, releases
+from tests.takeover.apache import JARS
 
 JETTY = ["servlet-api", *(f"jetty9-{part}" for part in ["http", "io", "security", "server", "servlet", "util", "util-ajax"])]
 
 
-def release():
-    return list(releases().values())[-1]
+def class_path(release):
+    return ":".join([release.class_path, *(f"{JARS}/{jar}.jar" for jar in JETTY)])
 
 
-def class_path():
-    return ":".join([release().class_path, *(f"{JARS}/{jar}.jar" for jar in JETTY)])
+def has_backup_commands(release):
+    return release.version >= (3, 9)
 
 
-def has_backup_commands():
-    return release().version >= (3, 9)
-
-
-def add_admin_ports(ensemble):
+def add_admin_ports(ensemble, release=None):
     for member in ensemble.members.values():
         member.keys.update(admin_keys())
         if member.kind == "apache":
-            member.class_path = class_path()
+            member.class_path = class_path(release)
     return ensemble
 
 

@@ -226,11 +226,11 @@ def test_kill_during_restore(start_admin, cleanup):
 
 
 @pytest.mark.apache
-def test_exchange_with_apache(start_admin):
-    apache, ours = start_admin(KEYS, "apache"), start_admin(KEYS)
+def test_exchange_with_apache(start_admin, release):
+    apache, ours = start_admin(KEYS, release), start_admin(KEYS)
     fill(apache, "/apache")
     expected = tree(apache)
-    if has_backup_commands():
+    if has_backup_commands(release):
         body, zxid = snapshot(apache)
     else:
         # A start writes the same kind of file, without the last zxid at its end.
@@ -242,7 +242,7 @@ def test_exchange_with_apache(start_admin):
     assert tree(ours) == expected
     fill(ours, "/ours")
     expected, (body, zxid) = tree(ours), snapshot(ours)
-    if has_backup_commands():
+    if has_backup_commands(release):
         restored(apache, body, zxid)
     else:
         apache.kill()

@@ -112,7 +112,7 @@ def explain(apache, ours):
             response.update({key: 0 for key, value in response.items() if type(value) is int})
 
 
-def compare(role, apache, ours):
+def compare(release, role, apache, ours):
     """`apache` and `ours` are each a server and the id of its client's session."""
     differences = []
     for name in ODD_REQUESTS + NAMES:
@@ -120,7 +120,7 @@ def compare(role, apache, ours):
         if role == "not serving" and name in ("monitor", "mntr") and theirs.status == 500:
             # Apache throws a NullPointerException.
             assert (mine.status, parse(mine)) == (200, {"command": name, "error": NOT_SERVING})
-        elif name in BACKUP_NAMES and (not has_backup_commands() or role == "not serving" and name.startswith("rest")):
+        elif name in BACKUP_NAMES and (not has_backup_commands(release) or role == "not serving" and name.startswith("rest")):
             # 3.8 lacks these commands. Here, `restore` also works without a leader.
             is_refused = role == "not serving" and name.startswith("snap")
             expected = (200, NOT_SERVING) if is_refused else (401, "Auth info is missing for the command")
@@ -149,18 +149,18 @@ def connect(server, writes=0):
     return client
 
 
-def compare_http(apache, ours):
+def compare_http(release, apache, ours):
     for method, path in [("GET", ""), ("GET", "/"), ("POST", ""), ("HEAD", "/ruok"), ("POST", "/nosuch"), ("OPTIONS", ""),
                          ("OPTIONS", "/ruok"), ("PUT", "/ruok"), ("DELETE", "/ruok"), ("TRACE", "/ruok"), ("GET", "//ruok")]:
-        if method == "POST" and not has_backup_commands():
+        if method == "POST" and not has_backup_commands(release):
             continue
         theirs, mine = (fetch(server, "/commands" + path, method) for server in (apache, ours))
-        body = mine.body if has_backup_commands() else re.sub(rb'<a href="/commands/(snapshot|restore)".*\n<br/>\n', b"", mine.body)
+        body = mine.body if has_backup_commands(release) else re.sub(rb'<a href="/commands/(snapshot|restore)".*\n<br/>\n', b"", mine.body)
         assert (theirs.status, theirs.body) == (mine.status, body), (method, path, theirs, mine)
         assert theirs.headers["Content-Type"] == mine.headers["Content-Type"], (method, path)
         if method == "HEAD":
             assert theirs.headers["Content-Length"] == mine.headers["Content-Length"]
-        if method == "OPTIONS" and has_backup_commands():
+        if method == "OPTIONS" and has_backup_commands(release):
             assert theirs.headers["Allow"] == mine.headers["Allow"]
     listed = re.findall(r">(\w+)</a>", fetch(ours, "/commands").body.decode())
     assert len(listed) == 28 and set(listed) <= set(NAMES)
@@ -170,21 +170,21 @@ def compare_http(apache, ours):
 
 
 @pytest.mark.apache
-def test_standalone_server(start_admin):
-    apache, ours = start_admin(KEYS, "apache"), start_admin(KEYS)
-    compare_http(apache, ours)
+def test_standalone_server(start_admin, release):
+    apache, ours = start_admin(KEYS, release), start_admin(KEYS)
+    compare_http(release, apache, ours)
     # 128 transactions yield the first digest for `hash`.
     clients = [connect(server, writes=130) for server in (apache, ours)]
     assert command(ours, "icfg").json()["initial_configuration"] == open(ours.config_file).read()
-    compare("standalone", (apache, clients[0].session), (ours, clients[1].session))
+    compare(release, "standalone", (apache, clients[0].session), (ours, clients[1].session))
     assert command(ours, "srvr").json()["server_stats"]["packets_received"] == 0, "srst has run"
     assert command(ours, "cons").json()["connections"][0]["packets_received"] == 0, "crst has run"
 
 
 @pytest.mark.apache
 @pytest.mark.full
-def test_ensemble_roles(new_ensemble):
-    both = apache, ours = [add_admin_ports(new_ensemble([kind] * 3, observers={3}, config=KEYS)) for kind in ("apache", "zoo")]
+def test_ensemble_roles(new_ensemble, release):
+    both = apache, ours = [add_admin_ports(new_ensemble([kind] * 3, observers={3}, config=KEYS), release) for kind in ("apache", "zoo")]
     for ensemble in both:
         ensemble.spawn()
     for ensemble in both:
@@ -195,14 +195,14 @@ def test_ensemble_roles(new_ensemble):
         for ensemble in both:
             zxids = lambda: {command(ensemble[number], "zabstate").json()["last_zxid"] for number in ensemble.ids}
             wait_for("all members have the last write", lambda: len(zxids()) == 1)
-        compare(role, *((ensemble[identity], client.session) for ensemble, client in zip(both, clients)))
+        compare(release, role, *((ensemble[identity], client.session) for ensemble, client in zip(both, clients)))
         assert all(client.end() for client in clients)
     requests = lambda: command(ours[2], "obsr").json()["observers"][0]["requests"]
     assert requests() > 0 and command(ours[2], "orst").status == 200 and requests() == 0
     for ensemble in both:
         ensemble.kill(2)
         wait_for("the follower stops serving", lambda: command(ensemble[1], "ruok").json()["error"] == NOT_SERVING)
-    compare("not serving", (apache[1], None), (ours[1], None))
+    compare(release, "not serving", (apache[1], None), (ours[1], None))
 
 
 def test_secrets(start_admin):

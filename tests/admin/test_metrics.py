@@ -1,6 +1,6 @@
 """/metrics: Apache's families in every role, both formats, the filter, quantiles, `srst` and hostile namespaces.
 
-The comparisons run the newest Apache release on this machine. FamilyRecorder.java lists what that server registers.
+For the comparisons, FamilyRecorder.java lists what Apache's server registers.
 """
 
 import contextlib
@@ -14,7 +14,6 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.admin.exposition import PROTOBUF, TEXT, metrics_keys, parse_protobuf, parse_text, request, scrape
-from tests.admin.oracle import release
 from tests.admin.stalls import blocked_recovery
 from tests.lib.client import OK, Client
 from tests.lib.frames import OPEN, Op, create_body, path_watch, set_data_body
@@ -71,8 +70,8 @@ def fill_keyed_families(server):
 class Oracle:
     """Apache's servers with FamilyRecorder as their provider."""
 
-    def __init__(self, folder):
-        self.release = release()
+    def __init__(self, release, folder):
+        self.release = release
         self.kind = f"apache@{self.release.class_path}:{folder}"
         source = os.path.join(os.path.dirname(__file__), "FamilyRecorder.java")
         subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-implicit:none", "-nowarn",
@@ -102,8 +101,8 @@ class Oracle:
 
 
 @pytest.fixture(scope="module")
-def oracle(tmp_path_factory):
-    return Oracle(tmp_path_factory.mktemp("classes"))
+def oracle(release, tmp_path_factory):
+    return Oracle(release, tmp_path_factory.mktemp("classes"))
 
 
 def apache_names(metrics):

@@ -5,8 +5,6 @@ import random
 
 import pytest
 
-from tests.lib.disks import temporary_folder
-from tests.takeover.apache import debian_version
 from tests.takeover.releases import SOURCES, fetch
 
 RELEASES = [pytest.param(name, marks=[pytest.mark.apache, pytest.mark.xdist_group(f"takeover_{name}"),
@@ -16,18 +14,14 @@ RELEASES = [pytest.param(name, marks=[pytest.mark.apache, pytest.mark.xdist_grou
 @pytest.fixture(params=RELEASES)
 def release(request):
     """The version of a release, which is downloaded if it is missing."""
-    if request.param == "debian":
-        return debian_version()
-    fetch(request.param)
-    return request.param
+    return fetch(request.param).name
 
 
 @pytest.fixture
-def place(cleanup):
-    """A temporary folder. Unlike `tmp_path`, other users can enter it."""
-    folder = cleanup.enter_context(temporary_folder())
-    os.chmod(folder, 0o755)
-    return folder
+def place(temp_folder):
+    """A temporary folder that other users can enter."""
+    os.chmod(temp_folder, 0o755)
+    return temp_folder
 
 
 @pytest.fixture

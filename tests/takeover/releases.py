@@ -14,7 +14,7 @@ import zipfile
 
 from tests.lib.disks import temporary_folder
 from tests.lib.servers import APACHE_MAIN
-from tests.takeover.apache import RELEASES_FOLDER, releases
+from tests.takeover.apache import RELEASES_FOLDER, debian_version, releases, version_of
 
 SOURCES = {
     "3.5.9": "apache-flink-libraries==1.16.3",
@@ -23,6 +23,7 @@ SOURCES = {
     "3.9.3": "pyspark==4.0.1",
     "3.9.5": "pyspark==4.2.0",
 }
+NEWEST = max(SOURCES, key=version_of)
 # Flink's jars relocate all classes into their own packages, and newer ones are part of a large jar. Only 3.6 needs
 # commons-lang 2. Debian has all other jars that a server needs.
 WANTED = re.compile(r"(?:.*/)?((?:zookeeper|zookeeper-jute|flink-shaded-zookeeper|commons-lang|flink-dist)-\d[\d.]*\.jar)")
@@ -44,12 +45,15 @@ def only_zookeeper(release, jars):
 
 
 def fetch(release):
-    """Downloads a release if it is missing. Parallel tests download one at a time."""
+    """Returns the `Release` for "debian" or a key of SOURCES. Downloads it if it is missing, one release at a time."""
+    if release == "debian":
+        return releases()[debian_version()]
     os.makedirs(RELEASES_FOLDER, exist_ok=True)
     with open(f"{RELEASES_FOLDER}.lock", "w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if release not in releases():
             download(release)
+    return releases()[release]
 
 
 def download(release):

@@ -121,6 +121,7 @@ def test_every_kind_of_znode(takeover):
     takeover.check()
 
 
+@pytest.mark.full
 def test_killed_under_load(takeover):
     """Killed at a random moment, during multis, session churn and snapshots"""
     takeover.make(busy)
@@ -165,12 +166,12 @@ def test_never_written(takeover):
     takeover.check()
 
 
-@pytest.mark.full
-@pytest.mark.parametrize("method", [pytest.param("gz", id="gzip"), "snappy"])
-def test_compressed_snapshots(takeover, method):
+@pytest.mark.parametrize("method, separate_log", [pytest.param("gz", False, id="gzip"), pytest.param("snappy", True, id="snappy")])
+def test_compressed_snapshots(takeover, method, separate_log):
+    """Killed under load. One case also has a dataLogDir, so that the default suite covers it."""
     if version_of(takeover.release) < (3, 6):
         pytest.skip("Apache compresses snapshots since 3.6")
-    takeover.make(busy, {"snapshot.compression.method": method})
+    takeover.make(busy, {"snapshot.compression.method": method}, separate_log)
     takeover.check()
 
 
