@@ -1,6 +1,6 @@
 //! The bodies of the fuzz targets, and their seed inputs.
 //!
-//! [`clients`] and [`requests`] are also compiled into `tests/wire_fuzz.rs`, which needs no nightly.
+//! [`clients`] and [`requests`] are also compiled into `tests/deterministic/wire_fuzz.rs`, which needs no nightly.
 
 pub mod clients;
 pub mod files;

@@ -18,7 +18,7 @@ use zoo_core::wire::error_code::ErrorCode;
 use zoo_core::wire::op::OpCode;
 use zoo_core::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
 
-use crate::files::{MEND_ALL, MEND_HEADERS, folder, input};
+use super::files::{MEND_ALL, MEND_HEADERS, folder, input};
 
 /// Scans each segment as the operator's tools do. Then scans the folder as recovery does. Returns a number that depends
 /// on the results, so that nothing is optimized away.

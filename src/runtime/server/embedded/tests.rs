@@ -1,5 +1,5 @@
 //! Tests how an embedded server handles internal failures, such as a panic in a server thread or a disk error. The
-//! public API cannot trigger these failures. `tests/embedding.rs` tests the API itself.
+//! public API cannot trigger these failures. `tests/embedding` tests the API itself.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! End-to-end tests of `zoo-server bench`. The tool runs against a stub server (`responder`) that answers correctly,
 //! wrongly, late or not at all. Every workload also runs against the real server.
 
-#[path = "../benches/generator/responder.rs"]
+#[path = "../../benches/generator/responder.rs"]
 mod responder;
 
 use std::fs;

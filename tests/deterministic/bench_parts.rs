@@ -2,7 +2,7 @@
 //! these workloads, but `tests/run` runs neither. Without this test a workload could break unnoticed, as has happened
 //! once.
 
-#[path = "../benches/parts/mod.rs"]
+#[path = "../../benches/parts/mod.rs"]
 mod parts;
 
 use parts::reads::{Reads, Watches};

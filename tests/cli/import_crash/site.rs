@@ -17,7 +17,7 @@ use zoo_core::storage::{DurableTree, DurableTreeOptions, recovery};
 use zoo_core::time::WallTime;
 use zoo_runtime::rt::ring::{self, Ring};
 
-use crate::trace::Image;
+use super::trace::Image;
 
 const CONFIG: &str = "\
 # The trace of a start ends at the first open port, and the admin port opens before the import.

@@ -1,5 +1,5 @@
 //! Measures the recovery of a million znodes from a snapshot and from the log, with and without helper threads. It is
-//! not a test: `cargo test --release --test recovery_speed -- --ignored --nocapture`.
+//! not a test: `cargo test --release --test deterministic recovery_speed -- --ignored --nocapture`.
 
 use std::time::Instant;
 

@@ -24,7 +24,7 @@ fn since(told: &Told, before: &Told, name: &str) -> u64 {
 
 /// Asserts that `told` contains all `mntr` keys that Apache reports in every role.
 fn assert_has_apaches_names(told: &Told) {
-    let names = include_str!("../src/runtime/admin/answer/apache_mntr_keys.txt").lines();
+    let names = include_str!("../../src/runtime/admin/answer/apache_mntr_keys.txt").lines();
     let missing: Vec<_> = names.filter(|name| !told.contains_key(*name)).collect();
     assert!(missing.is_empty(), "{missing:?}");
 }

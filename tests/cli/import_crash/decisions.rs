@@ -9,7 +9,7 @@ use zoo_core::ids::Zxid;
 use zoo_core::storage::apache::{Limits, read_snapshot};
 use zoo_core::tree;
 
-use crate::site::{Apache, Site};
+use super::site::{Apache, Site};
 
 /// Creates Apache's files for eight transactions, and lets `change` damage the log. `change` receives the log's bytes
 /// and the byte range of the record with zxid 6.

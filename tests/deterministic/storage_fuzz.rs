@@ -8,10 +8,10 @@
 use std::panic;
 
 #[expect(unreachable_pub, reason = "a module of a library, too")]
-#[path = "fuzz/src/files.rs"]
+#[path = "../fuzz/src/files.rs"]
 mod files;
 #[expect(unreachable_pub, reason = "a module of a library, too")]
-#[path = "fuzz/src/storage.rs"]
+#[path = "../fuzz/src/storage.rs"]
 mod targets;
 
 use zoo_core::ids::Zxid;

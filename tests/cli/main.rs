@@ -1,0 +1,5 @@
+//! Tests that run the `zoo-server` binary.
+
+mod bench_tool;
+mod command_line;
+mod import_crash;

@@ -1,0 +1,12 @@
+//! Tests of `zoo_core` on simulated disks. They start no server, and a seed repeats each run.
+//!
+//! The modules share one binary, because Cargo links and runs test binaries one after another.
+
+mod apache_snapshot;
+mod bench_parts;
+mod crash_images;
+mod crash_rebuild;
+mod damage;
+mod recovery_speed;
+mod storage_fuzz;
+mod wire_fuzz;

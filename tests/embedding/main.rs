@@ -1,0 +1,4 @@
+//! Tests that run servers in their own process, through the public API.
+
+mod api;
+mod latency;
