@@ -2,6 +2,8 @@
 
 use std::process::ExitCode;
 
+use zoo_tools::cli::{self, FaultInjection};
+
 fn main() -> ExitCode {
-    zoo_tools::cli::main()
+    cli::main(if cfg!(feature = "fault-injection") { FaultInjection::Enabled } else { FaultInjection::Disabled })
 }

@@ -252,6 +252,30 @@ fn damaged_data_is_not_served() {
 }
 
 #[test]
+fn the_version_names_the_feature_fault_injection() {
+    let version = |option| run(Path::new("."), &[option]).1;
+    let plain = format!("zoo-server {}", env!("CARGO_PKG_VERSION"));
+    let feature = if cfg!(feature = "fault-injection") { " (fault-injection)" } else { "" };
+    assert_eq!((version("-V"), version("--version")), (format!("{plain}\n"), format!("{plain}{feature}\n")));
+}
+
+#[test]
+#[cfg(not(feature = "fault-injection"))]
+fn without_the_feature_a_fault_causes_only_a_warning() {
+    for fault in ["write:1", "nonsense"] {
+        let dir = tempfile::tempdir().expect("a folder");
+        let server = Running::spawn(program(dir.path()).arg("run").env("ZOO_FAULT", fault));
+        let client = zoo_server::Client::connect(&format!("127.0.0.1:{}", server.port)).expect("connected");
+        client.create("/written", b"").expect("the disk works");
+        client.close();
+        let (code, err) = server.terminate();
+        let warnings = err.lines().filter(|line| line.contains("WARN") && line.contains("ZOO_FAULT is ignored"));
+        assert_eq!((code, warnings.count()), (Some(0), 1), "{err}");
+    }
+}
+
+#[test]
+#[cfg(feature = "fault-injection")]
 fn a_disk_failure_is_reported_and_stops_the_server() {
     let dir = tempfile::tempdir().expect("a folder");
     let output = program(dir.path())

@@ -132,7 +132,7 @@ case $1 in
         printf '>> %q 2>&1 < /dev/null\n' "$output"
         ;;
     version)
-        version=$(zoo-server --version) || exit
+        version=$(zoo-server -V) || exit
         echo "Apache ZooKeeper, version $ZOOKEEPER_VERSION-${version// /-}"
         ;;
     *) fail "usage: ${0##*/} [--config DIR] {start|start-foreground|stop|version|restart|status|print-cmd} [FILE]" ;;

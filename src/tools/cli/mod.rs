@@ -8,6 +8,7 @@ mod configure;
 mod dashboard;
 mod describe;
 mod failure;
+mod fault;
 mod folder;
 mod generate;
 mod log;
@@ -28,9 +29,10 @@ mod takeover;
 
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches};
 
 use args::{Cli, Command, RunArgs};
+pub use fault::FaultInjection;
 use logging::complain;
 
 /// The server failed while it ran, or a command found something wrong.
@@ -43,14 +45,37 @@ const EXIT_DATA: u8 = 3;
 const EXIT_ADMIN_PORT: u8 = 4;
 
 /// Parses the command line, runs the subcommand and returns its exit code.
-pub fn main() -> ExitCode {
-    let cli = Cli::parse();
+pub fn main(fault_injection: FaultInjection) -> ExitCode {
+    let cli = parse(fault_injection);
     if let Err(problem) = logging::start(&cli.log) {
         complain(format_args!("zoo-server: {problem}"));
         logging::flush();
         return ExitCode::from(EXIT_CONFIG);
     }
-    let code = match cli.command.unwrap_or_else(|| Command::Run(RunArgs::default())) {
+    let code = run_command(cli.command.unwrap_or_else(|| Command::Run(RunArgs::default())), fault_injection);
+    logging::flush();
+    code
+}
+
+/// Parses the command line. `--version` names the enabled Cargo features, and `-V` does not.
+fn parse(fault_injection: FaultInjection) -> Cli {
+    let command = match fault_injection {
+        FaultInjection::Disabled => Cli::command(),
+        FaultInjection::Enabled => {
+            Cli::command().long_version(concat!(env!("CARGO_PKG_VERSION"), " (fault-injection)"))
+        }
+    };
+    Cli::from_arg_matches(&command.get_matches()).unwrap_or_else(|error| error.exit())
+}
+
+fn run_command(command: Command, fault_injection: FaultInjection) -> ExitCode {
+    if matches!(command, Command::Run(_) | Command::Import(_) | Command::Export(_))
+        && let Err(failure) = fault_injection.read_environment()
+    {
+        failure.complain();
+        return ExitCode::from(failure.code);
+    }
+    match command {
         Command::Run(args) => run::run(&args),
         Command::Shell(args) => shell::run(&args),
         Command::Status(args) => status::run(&args),
@@ -62,7 +87,5 @@ pub fn main() -> ExitCode {
         Command::Generate(command) => generate::run(&command),
         Command::Log(command) => log::run(&command),
         Command::Snapshot(command) => snapshot::run(&command),
-    };
-    logging::flush();
-    code
+    }
 }

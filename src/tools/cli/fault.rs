@@ -1,0 +1,47 @@
+//! Disk fault injection for tests of whole processes.
+//!
+//! Only `main` knows whether the Cargo feature `fault-injection` is enabled. Switching it therefore recompiles none of the
+//! inner crates, and the tests run the same code as a release.
+
+use std::sync::OnceLock;
+
+use zoo_runtime::rt::faulty::Fault;
+
+use super::EXIT_CONFIG;
+use super::failure::Failure;
+
+/// The environment variable with which tests inject disk faults into a server process. Its value is `write:N`,
+/// `sync:N`, `full:N`, `panic:N` or `hang:N`. For example, `write:3` makes the third write and all later writes fail.
+const VARIABLE: &str = "ZOO_FAULT";
+
+static FAULT: OnceLock<Fault> = OnceLock::new();
+
+/// Whether the binary was built with the feature `fault-injection`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FaultInjection {
+    /// `ZOO_FAULT` causes only a warning.
+    Disabled,
+    /// `ZOO_FAULT` selects a fault.
+    Enabled,
+}
+
+impl FaultInjection {
+    /// Reads the variable. Call this once, before [`selected`].
+    pub(super) fn read_environment(self) -> Result<(), Failure> {
+        let Some(text) = std::env::var_os(VARIABLE) else { return Ok(()) };
+        if self == Self::Disabled {
+            tracing::warn!(target: "server", "ZOO_FAULT is ignored, because this build lacks the feature fault-injection");
+            return Ok(());
+        }
+        let text = text.to_string_lossy();
+        let invalid = |problem: String| Failure::new(EXIT_CONFIG, problem, Some(&VARIABLE), Some("unset it"));
+        FAULT.set(text.parse().map_err(invalid)?).expect("the variable is read once");
+        tracing::warn!(target: "server", fault = &*text, "disk fault injection is enabled");
+        Ok(())
+    }
+}
+
+/// The fault that this process injects into its disk.
+pub(super) fn selected() -> Option<Fault> {
+    FAULT.get().copied()
+}
