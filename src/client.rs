@@ -34,7 +34,7 @@
 //! # }
 //! ```
 //!
-//! [`Client::builder`] sets timeouts, TLS, credentials and a listener for connection changes.
+//! [`Client::builder`] sets timeouts, credentials, a listener for connection changes, and TLS (see [`TlsBuilder`]).
 //!
 //! # Threads and async code
 //!
@@ -53,7 +53,8 @@
 //! }
 //! ```
 //!
-//! To await events, let the [listener](Builder::listener) send them into an async channel.
+//! To await events, let the [listener](Builder::listener) send them into an async channel. For a fully async client, use the
+//! crate [`zookeeper-client`](https://docs.rs/zookeeper-client).
 //!
 //! # Connection loss
 //!
@@ -74,6 +75,10 @@
 #[doc(inline)]
 pub use zoo_runtime::client::{
     Acl, AclList, AddWatchMode, Builder, Client, ConnectString, ConnectionState, CreateMode, Error, ErrorCode,
-    ErrorKind, Event, EventType, HostPort, Id, MultiOutcome, Op, PendingMulti, Perms, ReadOp, Stat, Watch, WatchEvent,
-    WatcherType, four_letter_command,
+    ErrorKind, Event, EventType, HostPort, Id, MultiOutcome, Op, PendingMulti, Perms, ReadOp, Reconfig, Stat, Watch,
+    WatchEvent, WatcherType, four_letter_command,
 };
+#[doc(inline)]
+pub use zoo_runtime::tls::Connector;
+#[doc(inline)]
+pub use zoo_tools::config::{TlsBuilder, TlsConfigError};

@@ -77,17 +77,24 @@
 //! # Ok::<(), zoo_server::Error>(())
 //! ```
 //!
+//! For an async client, use the crate [`zookeeper-client`](https://docs.rs/zookeeper-client). It is tested with this server.
+//!
 //! # Resources
 //!
 //! - **io_uring:** used if it works. Otherwise the servers use epoll, and two more threads each for the disk.
 //! - **Locked memory:** at most 300 KiB per server with io_uring. The usual `ulimit -l` of 8 MiB is enough for 20 servers.
 //!   Further servers use epoll.
-//! - **seccomp:** with io_uring, a server installs a filter on its own threads that skips `membarrier`. If the process
-//!   already has a filter, the first start tries the optional system calls in a short-lived child process.
+//! - **seccomp:** with io_uring, a server installs a seccomp filter on its own threads, which also sets their `no_new_privs`.
+//!   The filter skips `membarrier`, and does not affect your threads. If the process already has a filter, the first start
+//!   tries the optional system calls in a short-lived child process.
 //! - **Disk:** at most 17 MiB for an empty server. See [`Builder::log_segment_size`].
 //! - **Threads and descriptors:** a stopped server leaves its executor idle for the next server to reuse, with at most two
 //!   threads and four descriptors. Their number does not grow with restarts.
 //! - **Open files:** starting a server raises the process's soft limit to the hard limit.
+//!
+//! # Cargo features
+//!
+//! `fault-injection` is for tests of the `zoo-server` binary, and does not change the library. See [`guide::contributing`].
 //!
 //! # Guides
 //!
@@ -102,15 +109,12 @@ pub mod guide;
 
 #[doc(inline)]
 pub use zoo_core::{
-    ids::{SessionId, Zxid},
-    storage::StorageError,
+    ids::{Epoch, SessionId, Zxid},
+    storage::{StorageError, disk::DiskError},
     time::WallTime,
     wire::{error_code::ErrorCode, stat::Stat},
 };
 #[doc(inline)]
 pub use zoo_runtime::{
-    Builder, Client, Ensemble, Error, ErrorKind, Storage, ZookeeperServer,
-    server::node::{ServerFailed, StartError},
+    Builder, Client, Ensemble, Error, ErrorKind, StartError, Storage, ZookeeperServer, server::node::ServerFailed,
 };
-#[doc(inline)]
-pub use zoo_tools::config::{ClientSource, client_tls};

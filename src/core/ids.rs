@@ -71,10 +71,12 @@ impl Epoch {
     ///
     /// The epoch grows by one each time a quorum elects a leader. So a legitimate increase of this size would take
     /// 65,536 elections. A peer that reports a larger increase has data from another ensemble, or is an attacker.
+    #[doc(hidden)]
     pub const LEAP_MAX: u32 = 1 << 16;
 
     /// Whether this epoch is no greater than `known` plus [`Self::LEAP_MAX`]. Such an epoch may be accepted from a
     /// peer.
+    #[doc(hidden)]
     pub const fn is_in_reach_of(self, known: Self) -> bool {
         self.0.saturating_sub(known.0) <= Self::LEAP_MAX
     }

@@ -10,4 +10,4 @@ pub mod tls;
 
 // The examples and links in the API documentation use the same paths as in `zoo_server`.
 pub use client::Client;
-pub use server::embedded::{Builder, Ensemble, Error, ErrorKind, Storage, ZookeeperServer};
+pub use server::embedded::{Builder, Ensemble, Error, ErrorKind, StartError, Storage, ZookeeperServer};

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use std::{env, fs, thread};
+use std::{env, fs, io, thread};
 
 use zoo_server::client::{AclList, CreateMode};
 use zoo_server::{Client, Ensemble, Error, ErrorKind, StartError, Storage, ZookeeperServer};
@@ -187,7 +187,11 @@ fn settings_take_effect_or_are_rejected() -> TestResult {
     assert!(files.any(|file| file.metadata().is_ok_and(|metadata| metadata.len() == 12 << 20)));
 
     let in_use = ZookeeperServer::builder().port(server.address().port()).start().unwrap_err();
-    assert!(matches!(in_use.kind(), ErrorKind::Start(StartError::Bind(_))), "{in_use}");
+    let ErrorKind::Start(StartError::Bind(cause)) = in_use.kind() else { panic!("{in_use}") };
+    assert_eq!(cause.kind(), io::ErrorKind::AddrInUse);
+    let locked = Storage::open(server.data_dir()).unwrap_err();
+    let ErrorKind::Start(StartError::DataDir(cause)) = locked.kind() else { panic!("{locked}") };
+    assert_eq!(cause.kind(), io::ErrorKind::ResourceBusy);
     assert!(message(ZookeeperServer::builder().tick_time(Duration::ZERO).build()).contains("tick time"));
     assert!(message(Ensemble::builder(0).build()).contains("1 to 255 members"));
     Ok(())
@@ -261,7 +265,7 @@ fn a_storage_rejects_what_a_server_would_lose_or_misread() -> TestResult {
     let server = ZookeeperServer::new(directory.path())?;
     server.start()?;
     let client = server.client()?;
-    client.create_with("/owned", None, CreateMode::Ephemeral, &AclList::OPEN)?;
+    client.create_with("/owned", "", CreateMode::Ephemeral, &AclList::OPEN)?;
     server.crash();
     let mut storage = Storage::open(directory.path())?;
     assert!(message(storage.create("/owned/child", b"", 0)).ends_with("NOCHILDRENFOREPHEMERALS"));

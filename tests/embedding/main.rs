@@ -1,4 +1,5 @@
 //! Tests that run servers in their own process, through the public API.
 
 mod api;
+mod client;
 mod latency;

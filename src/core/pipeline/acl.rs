@@ -40,7 +40,7 @@ pub fn grants_all_by_name(entry: &AclEntry, identities: &[Id<'_>], options: &Opt
         None => Perms(0),
     };
     let all = identities.iter().map(granted).fold(Perms(0), Perms::and);
-    all.and(Perms::ALL) == all
+    (all | Perms::ALL) == all
 }
 
 /// If a client has more identities than this, the results of its permission checks are cached.
@@ -229,7 +229,7 @@ fn with_one_auth<'l>(mut entries: Vec<Acl<'l>>, identities: &[Id<'_>]) -> Vec<Ac
     let is_auth = |acl: &Acl<'_>| acl.id.scheme == "auth";
     let auths = entries.iter().filter(|acl| is_auth(acl)).count();
     if auth_entries(auths, identities) < auths {
-        let all = entries.iter().filter(|acl| is_auth(acl)).fold(Perms(0), |all, acl| all.and(acl.perms));
+        let all = entries.iter().filter(|acl| is_auth(acl)).fold(Perms(0), |all, acl| all | acl.perms);
         let mut is_first = true;
         entries.retain_mut(|acl| {
             if !is_auth(acl) {

@@ -54,7 +54,7 @@ impl QuorumError {
 }
 
 /// A host and a port. The host is stored as it was written, but without the brackets around an IPv6 address.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HostPort {
     /// Name or address.
     pub host: String,
@@ -84,6 +84,7 @@ impl HostPort {
 
     /// Formats the host like Java's `InetSocketAddress.getHostString`. A host name stays as written. An IP address is
     /// written in Java's form: IPv6 has all eight groups and no brackets.
+    #[doc(hidden)]
     pub fn java_host(&self) -> String {
         let (address, zone) = match self.host.find('%') {
             Some(at) => self.host.split_at(at),
@@ -99,6 +100,7 @@ impl HostPort {
     }
 
     /// The address as Apache writes it in configurations and handshakes (`NetUtils.formatInetAddr`).
+    #[doc(hidden)]
     pub fn java_text(&self) -> String {
         Self { host: self.java_host(), port: self.port }.to_string()
     }

@@ -30,6 +30,7 @@ pub struct FileId(pub u32);
 
 /// The failure of a disk operation.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum DiskError {
     /// Out of space (ENOSPC, EDQUOT). This is the only write failure after which storage may continue.
     #[error("{file}: no space left on the device")]

@@ -7,6 +7,7 @@ use crate::ids::Zxid;
 
 /// The reason why storage cannot recover its data or continue.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum StorageError {
     /// The device or the file system failed.
     #[error(transparent)]
@@ -57,6 +58,7 @@ pub enum StorageError {
 
 impl StorageError {
     /// Corruption in `file` at the byte `offset`.
+    #[doc(hidden)]
     pub fn damaged(file: impl Into<String>, offset: u64, what: impl Into<String>) -> Self {
         Self::Damaged { file: file.into(), offset, what: what.into() }
     }

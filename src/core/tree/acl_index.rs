@@ -49,7 +49,7 @@ impl AclIndex {
 
     /// The union of the permissions granted to all ids of a scheme.
     pub(super) fn of_scheme(&self, list: &AclList<'_>, scheme: &str) -> Perms {
-        self.names(list, scheme).fold(Perms(0), |all, (_, perms)| all.and(perms))
+        self.names(list, scheme).fold(Perms(0), |all, (_, perms)| all | perms)
     }
 
     /// The number of distinct ids in schemes other than `ip`.
@@ -71,7 +71,7 @@ impl AclIndex {
             return Perms(0);
         }
         let Some(address) = IpRange::parse_address(address) else { return Perms(0) };
-        address.find_in(&self.ranges).fold(Perms(0), |all, perms| all.and(*perms))
+        address.find_in(&self.ranges).fold(Perms(0), |all, perms| all | *perms)
     }
 }
 

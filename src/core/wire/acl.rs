@@ -6,6 +6,7 @@
 
 use std::borrow::Cow;
 use std::fmt;
+use std::ops::BitOr;
 
 use super::jute::{DecodeError, Put, Reader};
 
@@ -28,15 +29,19 @@ impl Perms {
     /// All permissions.
     pub const ALL: Self = Self(31);
 
-    /// The union of both sets.
-    #[must_use]
-    pub const fn and(self, other: Self) -> Self {
-        Self(self.0 | other.0)
-    }
-
     /// Whether any bit of `wanted` is set. ZooKeeper checks permissions this way.
     pub const fn intersects(self, wanted: Self) -> bool {
         self.0 & wanted.0 != 0
+    }
+}
+
+/// The union of both sets.
+impl BitOr for Perms {
+    type Output = Self;
+
+    #[inline]
+    fn bitor(self, other: Self) -> Self {
+        Self(self.0 | other.0)
     }
 }
 
@@ -66,6 +71,7 @@ impl<'a> Id<'a> {
     }
 
     /// Encoded length in bytes.
+    #[doc(hidden)]
     pub fn encoded_len(&self) -> usize {
         8 + self.scheme.len() + self.id.len()
     }
@@ -76,11 +82,13 @@ impl<'a> Id<'a> {
     }
 
     /// Decodes the record.
+    #[doc(hidden)]
     pub fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         Ok(Self { scheme: reader.ustring()?, id: reader.ustring()? })
     }
 
     /// Appends the encoding to `out`.
+    #[doc(hidden)]
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_ustring(&self.scheme);
         out.put_ustring(&self.id);
@@ -99,6 +107,7 @@ pub struct Acl<'a> {
 impl<'a> Acl<'a> {
     /// Decodes an entry. A null id is an error in the `world`, `digest` and `ip` schemes, because Apache throws an
     /// exception when it validates such an entry. In other schemes a null id reads as empty.
+    #[doc(hidden)]
     pub fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         let perms = Perms(reader.i32()?);
         let scheme = reader.ustring()?;
@@ -110,11 +119,13 @@ impl<'a> Acl<'a> {
     }
 
     /// The encoded size of an ACL entry for `id`, in bytes.
+    #[doc(hidden)]
     pub fn len_with(id: &Id<'_>) -> usize {
         4 + id.encoded_len()
     }
 
     /// Appends the encoding to `out`.
+    #[doc(hidden)]
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_i32(self.perms.0);
         self.id.encode(out);
@@ -144,6 +155,7 @@ impl<'a> AclList<'a> {
 
     /// Decodes a list and checks that every entry is complete. Invalid UTF-8 is replaced, as in Java, so stored lists
     /// contain valid text.
+    #[doc(hidden)]
     pub fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         let start = reader.rest();
         let mut is_text = true;
@@ -161,11 +173,13 @@ impl<'a> AclList<'a> {
     }
 
     /// Appends the encoding to `out`.
+    #[doc(hidden)]
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.put_bytes(&self.0);
     }
 
     /// The ACL in its wire encoding.
+    #[doc(hidden)]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
@@ -176,6 +190,7 @@ impl<'a> AclList<'a> {
     }
 
     /// Whether the list is encoded as null (a count of -1), which differs from a list with zero entries.
+    #[doc(hidden)]
     pub fn is_null(&self) -> bool {
         self.0.starts_with(&(-1_i32).to_be_bytes())
     }
@@ -192,6 +207,7 @@ impl<'a> AclList<'a> {
     ///
     /// # Panics
     /// If the list is longer than 4 GB.
+    #[doc(hidden)]
     pub fn places(&self) -> impl Iterator<Item = (u32, Acl<'_>)> {
         let mut reader = Reader::new(&self.0);
         let count = reader.count().ok().flatten().unwrap_or(0);
@@ -204,6 +220,7 @@ impl<'a> AclList<'a> {
 
     /// Returns the scheme and id of the entry at `place`, without UTF-8 validation. `place` must be an offset returned
     /// by [`Self::places`].
+    #[doc(hidden)]
     pub fn name_at(&self, place: u32) -> (&[u8], &[u8]) {
         let mut reader = Reader::new(&self.0[place as usize + 4..]);
         let mut text = || reader.buffer().expect("an AclList is checked when it is made").unwrap_or_default();

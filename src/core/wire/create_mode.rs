@@ -3,7 +3,8 @@
 use super::op::OpCode;
 
 /// The kind of znode to create (Apache's `CreateMode`).
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[non_exhaustive]
 pub enum CreateMode {
     /// Stays until it is deleted.
     Persistent,
@@ -24,6 +25,7 @@ pub enum CreateMode {
 impl CreateMode {
     /// Decodes a request's flags, like Apache's `CreateMode.fromFlag`. The TTL modes store `ttl_ms` without validating
     /// it, and the other modes ignore it.
+    #[doc(hidden)]
     pub const fn from_flags(flags: i32, ttl_ms: i64) -> Option<Self> {
         Some(match flags {
             0 => Self::Persistent,
@@ -38,6 +40,7 @@ impl CreateMode {
     }
 
     /// The mode's number in a request.
+    #[doc(hidden)]
     pub const fn flags(self) -> i32 {
         match self {
             Self::Persistent => 0,
@@ -51,6 +54,7 @@ impl CreateMode {
     }
 
     /// The operation with which clients create a znode of this mode.
+    #[doc(hidden)]
     pub const fn op(self) -> OpCode {
         match self {
             Self::Container => OpCode::CREATE_CONTAINER,
@@ -58,6 +62,19 @@ impl CreateMode {
             Self::Persistent | Self::Ephemeral | Self::PersistentSequential | Self::EphemeralSequential => {
                 OpCode::CREATE
             }
+        }
+    }
+
+    /// The name of Apache's constant in lower case, such as `persistent_sequential`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Persistent => "persistent",
+            Self::Ephemeral => "ephemeral",
+            Self::PersistentSequential => "persistent_sequential",
+            Self::EphemeralSequential => "ephemeral_sequential",
+            Self::Container => "container",
+            Self::Ttl(_) => "persistent_with_ttl",
+            Self::SequentialTtl(_) => "persistent_sequential_with_ttl",
         }
     }
 

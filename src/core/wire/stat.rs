@@ -8,7 +8,7 @@ use crate::ids::{SessionId, Zxid};
 use crate::time::WallTime;
 
 /// A znode's metadata, as clients see it (`org.apache.zookeeper.data.Stat`).
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Stat {
     /// The zxid of the transaction that created the znode.
     pub czxid: Zxid,
@@ -36,9 +36,11 @@ pub struct Stat {
 
 impl Stat {
     /// Encoded length in bytes.
+    #[doc(hidden)]
     pub const LEN: usize = 68;
 
     /// Appends the encoding to `out`.
+    #[doc(hidden)]
     pub fn encode(&self, out: &mut Vec<u8>) {
         let wire = StatWire {
             czxid: self.czxid.0.into(),
@@ -57,6 +59,7 @@ impl Stat {
     }
 
     /// Decodes the record.
+    #[doc(hidden)]
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let wire = StatWire::ref_from_bytes(reader.bytes(Self::LEN)?).map_err(|_| DecodeError::UnexpectedEnd)?;
         Ok(Self {

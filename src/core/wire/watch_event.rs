@@ -8,6 +8,7 @@ use crate::ids::Zxid;
 /// The type of a watch event (Apache's `Watcher.Event.EventType`).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(i8)] // One byte in memory keeps `tree::Change` at 32 bytes. On the wire the type takes four bytes.
+#[non_exhaustive]
 pub enum EventType {
     /// Only the connection's state changed.
     None = -1,
@@ -29,6 +30,7 @@ pub enum EventType {
 
 impl EventType {
     /// Decodes the number on the wire.
+    #[doc(hidden)]
     pub const fn from_number(number: i32) -> Option<Self> {
         Some(match number {
             -1 => Self::None,

@@ -98,7 +98,7 @@ impl Builder {
         self
     }
 
-    /// Connects with TLS. `zoo_server::client_tls` builds a connector from PEM files or key stores.
+    /// Connects with TLS. `zoo_server::client::TlsBuilder` builds a connector from PEM files or key stores.
     pub fn tls(mut self, connector: impl Into<Option<Connector>>) -> Self {
         self.options.tls = connector.into();
         self
@@ -106,8 +106,8 @@ impl Builder {
 
     /// Adds credentials with which the client authenticates. For example, the scheme `digest` takes credentials of the
     /// form `user:password`.
-    pub fn auth(mut self, scheme: &str, credentials: &[u8]) -> Self {
-        self.identities.push(Identity { scheme: scheme.to_owned(), credentials: credentials.to_vec() });
+    pub fn auth(mut self, scheme: &str, credentials: impl AsRef<[u8]>) -> Self {
+        self.identities.push(Identity { scheme: scheme.to_owned(), credentials: credentials.as_ref().to_vec() });
         self
     }
 

@@ -11,6 +11,7 @@ const PORT_DEFAULT: u16 = 2181;
 
 /// The servers to connect to, and the client's chroot.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub struct ConnectString {
     /// The servers. The list is never empty.
     pub hosts: Vec<HostPort>,

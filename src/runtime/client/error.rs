@@ -9,7 +9,7 @@ use zoo_core::wire::path::InvalidPath;
 /// A failed call: its operation, its path and the cause.
 ///
 /// It prints as `create /a failed: the znode already exists (NODEEXISTS)`. To handle a particular failure, match on
-/// [`code`](Self::code).
+/// [`code`](Self::code). The message already includes the cause, so [`source`](std::error::Error::source) is `None`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Error {
     operation: &'static str,
@@ -72,14 +72,14 @@ pub enum ErrorKind {
     #[error("cannot connect to {0}")]
     Unreachable(String),
     /// The path is invalid. Nothing was sent.
-    #[error(transparent)]
-    InvalidPath(#[from] InvalidPath),
+    #[error("{0}")]
+    InvalidPath(String),
     /// The connect string names no host, or has an invalid port.
     #[error("{0}")]
     InvalidConnectString(String),
     /// The server's response cannot be decoded.
     #[error("malformed response from the server: {0}")]
-    MalformedResponse(#[from] DecodeError),
+    MalformedResponse(String),
     /// The operating system could not start the background thread.
     #[error("cannot start the client thread: {0}")]
     Thread(String),
@@ -88,6 +88,20 @@ pub enum ErrorKind {
 impl From<ErrorCode> for ErrorKind {
     fn from(code: ErrorCode) -> Self {
         Self::Code(code)
+    }
+}
+
+#[doc(hidden)]
+impl From<InvalidPath> for ErrorKind {
+    fn from(error: InvalidPath) -> Self {
+        Self::InvalidPath(error.to_string())
+    }
+}
+
+#[doc(hidden)]
+impl From<DecodeError> for ErrorKind {
+    fn from(error: DecodeError) -> Self {
+        Self::MalformedResponse(error.to_string())
     }
 }
 

@@ -17,6 +17,7 @@ pub enum Event {
 
 /// A change of a watched znode.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub struct WatchEvent {
     /// The type of the change.
     pub kind: EventType,

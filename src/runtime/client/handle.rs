@@ -92,8 +92,8 @@ impl Client {
 
     /// Adds an identity, now and on every later connection. If the server rejects it, the client enters the final
     /// state [`ConnectionState::AuthFailed`].
-    pub fn add_auth(&self, scheme: &str, credentials: &[u8]) -> Result<(), Error> {
-        let identity = Identity { scheme: scheme.to_owned(), credentials: credentials.to_vec() };
+    pub fn add_auth(&self, scheme: &str, credentials: impl AsRef<[u8]>) -> Result<(), Error> {
+        let identity = Identity { scheme: scheme.to_owned(), credentials: credentials.as_ref().to_vec() };
         self.submit_auth(identity).and_then(Ticket::wait).map(drop).map_err(|kind| Error::new("add_auth", None, kind))
     }
 

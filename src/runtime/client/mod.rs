@@ -26,6 +26,7 @@ pub use four_letter::exchange;
 pub use four_letter::four_letter_command;
 pub use handle::Client;
 pub use multi::{MultiOutcome, Op, PendingMulti, ReadOp};
+pub use ops::Reconfig;
 pub use watches::{AddWatchMode, WatcherType};
 
 pub use zoo_core::quorum::HostPort;

@@ -15,7 +15,8 @@ use super::error::{Error, ErrorKind};
 use super::handle::{Client, Ticket};
 use super::ops::{ANY_VERSION, decode_data, decode_strings};
 
-/// One operation of a [`Client::multi`]. The constructors take the same arguments as the client's methods.
+/// One operation of a [`Client::multi`]. The constructors take the same arguments as the client's methods, but
+/// borrow the data.
 #[derive(Clone, Debug)]
 pub struct Op<'a> {
     path: &'a str,
@@ -32,18 +33,29 @@ enum Action<'a> {
 
 impl<'a> Op<'a> {
     /// Creates a persistent znode that every client may access.
-    pub const fn create(path: &'a str, data: &'a [u8]) -> Self {
-        Self { path, action: Action::Create { data: Some(data), mode: CreateMode::Persistent, acl: AclList::OPEN } }
+    pub fn create(path: &'a str, data: &'a (impl AsRef<[u8]> + ?Sized)) -> Self {
+        let data = Some(data.as_ref());
+        Self { path, action: Action::Create { data, mode: CreateMode::Persistent, acl: AclList::OPEN } }
     }
 
     /// Creates a znode of any mode.
-    pub fn create_with(path: &'a str, data: Option<&'a [u8]>, mode: CreateMode, acl: &'a AclList<'_>) -> Self {
+    pub fn create_with(
+        path: &'a str,
+        data: &'a (impl AsRef<[u8]> + ?Sized),
+        mode: CreateMode,
+        acl: &'a AclList<'_>,
+    ) -> Self {
+        Self::create_nullable(path, Some(data.as_ref()), mode, acl)
+    }
+
+    /// Like [`create_with`](Self::create_with), but `None` gives the znode null data.
+    pub fn create_nullable(path: &'a str, data: Option<&'a [u8]>, mode: CreateMode, acl: &'a AclList<'_>) -> Self {
         Self { path, action: Action::Create { data, mode, acl: acl.borrowed() } }
     }
 
     /// Replaces a znode's data.
-    pub fn set(path: &'a str, data: &'a [u8], expected_version: Option<i32>) -> Self {
-        Self { path, action: Action::Set { data, version: expected_version.unwrap_or(ANY_VERSION) } }
+    pub fn set(path: &'a str, data: &'a (impl AsRef<[u8]> + ?Sized), expected_version: Option<i32>) -> Self {
+        Self { path, action: Action::Set { data: data.as_ref(), version: expected_version.unwrap_or(ANY_VERSION) } }
     }
 
     /// Deletes a znode that has no children.
@@ -84,6 +96,7 @@ impl<'a> Op<'a> {
 
 /// One operation of a [`Client::multi_read`].
 #[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
 pub enum ReadOp<'a> {
     /// Reads the data and stat of the znode at this path.
     Get(&'a str),
@@ -93,6 +106,7 @@ pub enum ReadOp<'a> {
 
 /// The result of one operation in a [`Client::multi`] or [`Client::multi_read`].
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub enum MultiOutcome {
     /// The new znode's path, including any sequence number. Containers and TTL znodes also return their stat.
     Created(String, Option<Stat>),
@@ -113,6 +127,7 @@ pub enum MultiOutcome {
 
 /// A multi that has been submitted. Dropping this handle does not cancel it.
 #[derive(Debug)]
+#[must_use = "only `wait` shows whether the multi succeeded"]
 pub struct PendingMulti<'a> {
     servers: &'a ConnectString,
     ops: &'a [Op<'a>],

@@ -24,6 +24,21 @@ pub(super) const ANY_VERSION: i32 = -1;
 /// Data that may be null, with its stat.
 type NullableData = (Option<Vec<u8>>, Stat);
 
+/// A change of the ensemble's members, for [`Client::reconfig`]. Each text is a list, separated by commas.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Reconfig<'a> {
+    /// Changes some members, and keeps the others.
+    Incremental {
+        /// The servers to add or to change, such as `server.4=zk4:2888:3888;2181`.
+        joining: Option<&'a str>,
+        /// The ids of the servers to remove.
+        leaving: Option<&'a str>,
+    },
+    /// Replaces all members with these servers.
+    Members(&'a str),
+}
+
 /// # Znodes
 ///
 /// A write with an `expected_version` fails with [`ErrorCode::BAD_VERSION`] unless the znode has that version. `None`
@@ -33,18 +48,29 @@ type NullableData = (Option<Vec<u8>>, Stat);
 /// with [`ErrorCode::CONNECTION_LOSS`].
 impl Client {
     /// Creates a persistent znode that every client may access. Its parent must exist.
-    pub fn create(&self, path: &str, data: &[u8]) -> Result<Stat, Error> {
+    pub fn create(&self, path: &str, data: impl AsRef<[u8]>) -> Result<Stat, Error> {
         self.on_path("create", path, |at| {
-            let request = CreateRequest::new(at, Some(data), AclList::OPEN, CreateMode::Persistent);
+            let request = CreateRequest::new(at, Some(data.as_ref()), AclList::OPEN, CreateMode::Persistent);
             let decode = |body: &mut Reader<'_>| body.ustring().map(drop).and_then(|()| Stat::decode(body));
             self.call(OpCode::CREATE2, None, |out| request.encode(OpCode::CREATE2, out), decode)
         })
     }
 
-    /// Creates a znode of any mode, and returns its path, including any sequence number. If `data` is `None`, the znode
-    /// has null data, which Java clients distinguish from empty data. Pass [`AclList::OPEN`] as `acl` to let every
-    /// client access the znode.
+    /// Creates a znode of any mode, and returns its path, including any sequence number. Pass [`AclList::OPEN`] as `acl` to
+    /// let every client access the znode.
     pub fn create_with(
+        &self,
+        path: &str,
+        data: impl AsRef<[u8]>,
+        mode: CreateMode,
+        acl: &AclList<'_>,
+    ) -> Result<String, Error> {
+        self.create_nullable(path, Some(data.as_ref()), mode, acl)
+    }
+
+    /// Like [`create_with`](Self::create_with), but `None` gives the znode null data. Java clients distinguish that from
+    /// empty data.
+    pub fn create_nullable(
         &self,
         path: &str,
         data: Option<&[u8]>,
@@ -62,20 +88,19 @@ impl Client {
 
     /// Returns a znode's data and stat. Null data reads as empty.
     pub fn get(&self, path: &str) -> Result<(Vec<u8>, Stat), Error> {
-        self.get_nullable(path, false).map(|(data, stat)| (data.unwrap_or_default(), stat))
+        self.get_nullable(path).map(|(data, stat)| (data.unwrap_or_default(), stat))
     }
 
-    /// Like [`get`](Self::get), but keeps null distinct from empty data. With `watch`, the listener is notified of the
-    /// znode's next change.
-    pub fn get_nullable(&self, path: &str, watch: bool) -> Result<(Option<Vec<u8>>, Stat), Error> {
-        self.on_path("get", path, |at| self.read_data(at, watch))
+    /// Like [`get`](Self::get), but keeps null distinct from empty data.
+    pub fn get_nullable(&self, path: &str) -> Result<(Option<Vec<u8>>, Stat), Error> {
+        self.on_path("get", path, |at| self.read(OpCode::GET_DATA, at, None, decode_data))
     }
 
     /// Replaces a znode's data, and returns its new stat.
-    pub fn set(&self, path: &str, data: &[u8], expected_version: Option<i32>) -> Result<Stat, Error> {
+    pub fn set(&self, path: &str, data: impl AsRef<[u8]>, expected_version: Option<i32>) -> Result<Stat, Error> {
         self.on_path("set", path, |at| {
             let version = expected_version.unwrap_or(ANY_VERSION);
-            let request = SetDataRequest { path: at.into(), data: Some(data), version };
+            let request = SetDataRequest { path: at.into(), data: Some(data.as_ref()), version };
             self.call(OpCode::SET_DATA, None, |out| request.encode(out), Stat::decode)
         })
     }
@@ -154,11 +179,12 @@ impl Client {
 impl Client {
     /// Like [`get`](Self::get), and watches for the znode's next data change or its deletion.
     pub fn get_and_watch(&self, path: &str) -> Result<(Vec<u8>, Stat, Watch), Error> {
-        self.on_path("get", path, |at| {
-            let (new, watch) = NewWatch::new(WatchKind::Data, at.clone());
-            let (data, stat) = self.read(OpCode::GET_DATA, at, Some(new), decode_data)?;
-            Ok((data.unwrap_or_default(), stat, watch))
-        })
+        self.get_nullable_and_watch(path).map(|(data, stat, watch)| (data.unwrap_or_default(), stat, watch))
+    }
+
+    /// Like [`get_and_watch`](Self::get_and_watch), but keeps null distinct from empty data.
+    pub fn get_nullable_and_watch(&self, path: &str) -> Result<(Option<Vec<u8>>, Stat, Watch), Error> {
+        self.on_path("get", path, |at| self.read_data_and_watch(at))
     }
 
     /// Like [`exists`](Self::exists), but also sets a watch. The watch fires when the znode is created or deleted, or
@@ -203,18 +229,30 @@ impl Client {
         })
     }
 
-    /// Removes watches on the server and in the client. With `force_local`, removes them in the client even if the
-    /// request fails. The listener is notified of each removal before this returns.
-    pub fn remove_watches(&self, path: &str, kind: WatcherType, force_local: bool) -> Result<(), Error> {
+    /// Removes watches on the server and in the client. The listener is notified of each removal before this returns.
+    pub fn remove_watches(&self, path: &str, kind: WatcherType) -> Result<(), Error> {
+        self.remove_watches_if(path, kind, |response| response)
+    }
+
+    /// Like [`remove_watches`](Self::remove_watches), but removes the watches in the client even if the request fails, for
+    /// example without a connection.
+    pub fn force_remove_watches(&self, path: &str, kind: WatcherType) -> Result<(), Error> {
+        self.remove_watches_if(path, kind, |_| Ok(()))
+    }
+
+    /// Asks the server to remove watches, and removes them in the client if `check` accepts the response.
+    fn remove_watches_if(
+        &self,
+        path: &str,
+        kind: WatcherType,
+        check: fn(Result<(), ErrorKind>) -> Result<(), ErrorKind>,
+    ) -> Result<(), Error> {
         self.on_path("remove_watches", path, |at| {
             if !self.shared.state().watches.contains(kind, &at) {
                 return Err(ErrorCode::NO_WATCHER.into());
             }
             let request = PathKindRequest { path: at.as_str().into(), kind: kind as i32 };
-            let removed = self.call(OpCode::REMOVE_WATCHES, None, |out| request.encode(out), |_| Ok(()));
-            if !force_local {
-                removed?;
-            }
+            check(self.call(OpCode::REMOVE_WATCHES, None, |out| request.encode(out), |_| Ok(())))?;
             let removals = self.shared.state().watches.remove(kind, &at);
             for kind in removals {
                 self.shared.notify_listener(&Event::Watch(WatchEvent { kind, path: path.to_owned(), zxid: None }));
@@ -226,23 +264,25 @@ impl Client {
 
 /// # The ensemble
 impl Client {
-    /// Returns the ensemble's configuration as text, and the stat of its znode. With `watch`, the listener is notified
-    /// of the next change.
-    pub fn config(&self, watch: bool) -> Result<(Option<Vec<u8>>, Stat), Error> {
-        self.read_data(CONFIG_PATH.to_owned(), watch).map_err(|kind| Error::new("config", Some(CONFIG_PATH), kind))
+    /// Returns the ensemble's configuration as text, and the stat of its znode. The text is `None` if the znode has null data.
+    pub fn config(&self) -> Result<(Option<Vec<u8>>, Stat), Error> {
+        self.read(OpCode::GET_DATA, CONFIG_PATH.to_owned(), None, decode_data).map_err(config_error)
     }
 
-    /// Changes the ensemble, either incrementally (joining servers, leaving ids) or with a full member list. Returns
-    /// the new configuration.
-    pub fn reconfig(
-        &self,
-        joining: Option<&str>,
-        leaving: Option<&str>,
-        members: Option<&str>,
-        expected_version: Option<i64>,
-    ) -> Result<(Vec<u8>, Stat), Error> {
+    /// Like [`config`](Self::config), and watches for the next change.
+    pub fn config_and_watch(&self) -> Result<(Option<Vec<u8>>, Stat, Watch), Error> {
+        self.read_data_and_watch(CONFIG_PATH.to_owned()).map_err(config_error)
+    }
+
+    /// Changes the ensemble's members, and returns the new configuration. `expected_version` is compared with the version in
+    /// the text of the current configuration.
+    pub fn reconfig(&self, change: Reconfig<'_>, expected_version: Option<i64>) -> Result<(Vec<u8>, Stat), Error> {
+        let texts = match change {
+            Reconfig::Incremental { joining, leaving } => [joining, leaving, None],
+            Reconfig::Members(members) => [None, None, Some(members)],
+        };
         let encode = |out: &mut Vec<u8>| {
-            for text in [joining, leaving, members] {
+            for text in texts {
                 out.put_buffer(text.map(str::as_bytes));
             }
             out.put_i64(expected_version.unwrap_or_else(|| ANY_VERSION.into()));
@@ -289,10 +329,15 @@ impl Client {
         self.call(op, watch, |out| request.encode(out), decode)
     }
 
-    fn read_data(&self, at: String, watch: bool) -> Result<NullableData, ErrorKind> {
-        let watch = watch.then(|| NewWatch::new(WatchKind::Data, at.clone()).0);
-        self.read(OpCode::GET_DATA, at, watch, decode_data)
+    fn read_data_and_watch(&self, at: String) -> Result<(Option<Vec<u8>>, Stat, Watch), ErrorKind> {
+        let (new, watch) = NewWatch::new(WatchKind::Data, at.clone());
+        let (data, stat) = self.read(OpCode::GET_DATA, at, Some(new), decode_data)?;
+        Ok((data, stat, watch))
     }
+}
+
+fn config_error(kind: ErrorKind) -> Error {
+    Error::new("config", Some(CONFIG_PATH), kind)
 }
 
 /// Returns `Ok(None)` if `result` failed with the error `code`. Other errors are passed on.

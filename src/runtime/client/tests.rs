@@ -195,7 +195,7 @@ fn events_are_delivered_before_later_responses() {
     });
     let (client, events) = client(&host, "");
     assert_eq!(next(&events), Event::Connection(ConnectionState::Connected));
-    let created = client.create_with("/a", None, CreateMode::Persistent, &AclList::OPEN);
+    let created = client.create_nullable("/a", None, CreateMode::Persistent, &AclList::OPEN);
     assert_eq!(created.as_deref(), Ok("/a"));
     let event = events.try_recv().expect("the event was delivered before the response");
     assert!(matches!(event, Event::Watch(WatchEvent { kind: EventType::NodeCreated, .. })));
@@ -321,7 +321,7 @@ fn a_multi_uses_the_chroot_and_names_the_operation_that_failed() {
     with_server(|address| {
         Client::connect(address)?.create("/app", b"")?;
         let client = Client::connect(&format!("{address}/app"))?;
-        let numbered = Op::create_with("/a/", None, CreateMode::PersistentSequential, &AclList::OPEN);
+        let numbered = Op::create_nullable("/a/", None, CreateMode::PersistentSequential, &AclList::OPEN);
         let outcomes = client.multi(&[Op::create("/a", b"one"), numbered])?;
         assert_eq!(outcomes[1], MultiOutcome::Created("/a/0000000000".to_owned(), None));
 
@@ -341,8 +341,8 @@ fn dropping_a_client_closes_its_session_and_abandoning_it_does_not() {
         let (_, created) = observer.exists_and_watch("/dropped")?;
         let all = observer.watch("/", AddWatchMode::PersistentRecursive)?;
         let (abandoned, dropped) = (Client::connect(address)?, Client::connect(address)?);
-        abandoned.create_with("/abandoned", None, CreateMode::Ephemeral, &AclList::OPEN)?;
-        dropped.create_with("/dropped", None, CreateMode::Ephemeral, &AclList::OPEN)?;
+        abandoned.create_nullable("/abandoned", None, CreateMode::Ephemeral, &AclList::OPEN)?;
+        dropped.create_nullable("/dropped", None, CreateMode::Ephemeral, &AclList::OPEN)?;
         abandoned.abandon();
         drop(dropped);
         observer.sync("/")?;
@@ -360,7 +360,7 @@ fn the_builder_authenticates_before_the_first_request() {
     with_server(|address| {
         let owner = Client::builder(address).auth("digest", b"user:password").connect_in_background()?;
         let acl = AclList::from_entries([Acl { perms: Perms::ALL, id: Id::new("auth", "") }].iter());
-        owner.create_with("/secret", Some(b"x"), CreateMode::Persistent, &acl)?;
+        owner.create_with("/secret", b"x", CreateMode::Persistent, &acl)?;
         assert_eq!(owner.get_acl("/secret")?.0[0].id.scheme, "digest");
         assert_eq!(
             Client::connect(address)?.get("/secret"),

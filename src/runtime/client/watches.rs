@@ -20,6 +20,7 @@ const SET_WATCHES_LEN_MAX: usize = 128 << 10;
 /// The scope of a persistent watch. The numeric values are those of Apache's `AddWatchMode`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(i32)]
+#[non_exhaustive]
 pub enum AddWatchMode {
     /// Watches one znode and its list of children.
     Persistent = 0,
@@ -30,6 +31,7 @@ pub enum AddWatchMode {
 /// Which watches to remove or to check for. The numeric values are those of Apache's `WatcherType`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(i32)]
+#[non_exhaustive]
 pub enum WatcherType {
     /// Set by `children_and_watch`.
     Children = 1,

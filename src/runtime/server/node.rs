@@ -139,6 +139,7 @@ pub struct Server {
 
 /// Why a server stopped unexpectedly.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum ServerFailed {
     /// The disk failed. The error was logged, and acknowledged writes are recovered on restart.
     #[error("disk failure: {0}")]

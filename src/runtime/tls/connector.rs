@@ -33,7 +33,7 @@ pub enum HostNames {
     Ignored,
 }
 
-/// The configuration for client handshakes. Cheap to clone.
+/// The TLS configuration of a client. `zoo_server::client::TlsBuilder` builds one. Cheap to clone.
 #[derive(Clone)]
 pub struct Connector {
     config: Arc<ClientConfig>,
@@ -52,6 +52,7 @@ impl Connector {
     ///
     /// # Errors
     /// If a setting is missing or unusable.
+    #[doc(hidden)]
     pub fn new(
         keys: Option<Keys>,
         trusted: Vec<CertificateDer<'static>>,

@@ -80,10 +80,7 @@ fn storage(error: &StorageError, config: &Config) -> String {
     match error {
         StorageError::Disk(DiskError::Full { .. }) => return "free up disk space".to_owned(),
         StorageError::Disk(_) => return "check the kernel log (dmesg) for disk errors".to_owned(),
-        StorageError::Damaged { .. }
-        | StorageError::Missing { .. }
-        | StorageError::Foreign { .. }
-        | StorageError::Unusable { .. } => {}
+        _ => {}
     }
     let (log, snapshots) = (config.storage.data_log_dir.display(), config.storage.data_dir.display());
     let mut text = format!(

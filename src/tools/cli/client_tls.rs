@@ -6,7 +6,7 @@ use clap::Args;
 use zoo_runtime::tls::Connector;
 
 use super::setting::parse_setting;
-use crate::config::{ClientSource, PRIVATE_KEY, client_tls};
+use crate::config::TlsBuilder;
 
 /// How to reach servers on a TLS port. The TLS properties have the same names as in zkCli.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
@@ -50,35 +50,27 @@ impl TlsArgs {
     pub(super) fn connector(&self) -> Result<Option<Connector>, String> {
         // zkCli.sh passes these variables to Java, so they may hold TLS properties.
         let flags = ["CLIENT_JVMFLAGS", "JVMFLAGS"].map(|name| std::env::var(name).unwrap_or_default()).join(" ");
-        let settings = self.settings();
-        let source =
-            ClientSource { java_flags: &flags, file: self.client_configuration.as_deref(), settings: &settings };
-        client_tls(source).map_err(|error| error.to_string())
+        self.builder().build_if_secure(&flags).map_err(|error| error.to_string())
     }
 
-    /// Converts all TLS options to zkCli properties, as key-value pairs.
-    fn settings(&self) -> Vec<(String, String)> {
-        let mut settings = self.properties.clone();
-        let mut set = |key: &str, value: &str| settings.push((key.to_owned(), value.to_owned()));
-        for (file, location, kind) in [
-            (&self.cacert, "ssl.trustStore.location", "ssl.trustStore.type"),
-            (&self.cert, "ssl.keyStore.location", "ssl.keyStore.type"),
-        ] {
-            if let Some(file) = file {
-                set(location, &file.to_string_lossy());
-                set(kind, "PEM");
-            }
+    fn builder(&self) -> TlsBuilder {
+        let mut tls = self.properties.iter().fold(TlsBuilder::new(), |tls, (key, value)| tls.property(key, value));
+        if let Some(file) = &self.client_configuration {
+            tls = tls.properties_file(file);
+        }
+        if let Some(file) = &self.cacert {
+            tls = tls.ca_file(file);
+        }
+        if let Some(file) = &self.cert {
+            tls = tls.certificate_file(file);
         }
         if let Some(file) = &self.key {
-            set(PRIVATE_KEY, &file.to_string_lossy());
+            tls = tls.key_file(file);
         }
         if self.no_hostname_check {
-            set("ssl.hostnameVerification", "false");
+            tls = tls.property("ssl.hostnameVerification", "false");
         }
-        if self.tls || self.cacert.is_some() || self.cert.is_some() || self.key.is_some() {
-            set("client.secure", "true");
-        }
-        settings
+        if self.tls || self.cacert.is_some() || self.cert.is_some() || self.key.is_some() { tls.secure() } else { tls }
     }
 }
 

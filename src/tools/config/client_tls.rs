@@ -16,7 +16,7 @@ use super::{ConfigError, ErrorKind, Location, properties};
 
 /// The setting that names a PEM file with the private key. It is needed if the file in `ssl.keyStore.location` contains
 /// only the certificate. Apache ZooKeeper has no such setting.
-pub const PRIVATE_KEY: &str = "zoo.ssl.privateKey.location";
+pub(super) const PRIVATE_KEY: &str = "zoo.ssl.privateKey.location";
 
 /// The files that hold the system's trusted certificates on Debian, Red Hat, SUSE and Alpine. If no trust store is
 /// configured, this client uses the first readable file in this list. zkCli uses Java's default trust store instead.
@@ -29,20 +29,20 @@ const SYSTEM_TRUST: [&str; 4] = [
 
 /// Where a client's settings come from.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ClientSource<'a> {
+pub(super) struct ClientSource<'a> {
     /// The JVM flags, as one string.
-    pub java_flags: &'a str,
+    pub(super) java_flags: &'a str,
     /// The path of a settings file in Java's properties format.
-    pub file: Option<&'a Path>,
+    pub(super) file: Option<&'a Path>,
     /// Key-value pairs from the command line.
-    pub settings: &'a [(String, String)],
+    pub(super) settings: &'a [(String, String)],
 }
 
 /// Builds the client's TLS connector. Returns `None` unless `client.secure` is set to `true`.
 ///
 /// # Errors
 /// If a file cannot be read or used.
-pub fn client_tls(source: ClientSource<'_>) -> Result<Option<Connector>, ConfigError> {
+pub(super) fn client_tls(source: ClientSource<'_>) -> Result<Option<Connector>, ConfigError> {
     let mut settings = read(source)?;
     let Some(by) = settings.text("client.secure").filter(|setting| setting.value.eq_ignore_ascii_case("true")) else {
         return Ok(None);

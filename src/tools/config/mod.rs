@@ -59,12 +59,12 @@ mod settings;
 mod spelling;
 mod storage;
 mod stores;
+mod tls_builder;
 mod tree;
 
 pub use access::AccessConfig;
 pub use audit::AuditConfig;
 pub use client::ClientConfig;
-pub use client_tls::{ClientSource, PRIVATE_KEY, client_tls};
 pub use cores::{Cores, Machine, SHARDS_MAX, SPIN_US_DEFAULT, SPIN_US_MAX};
 pub use data_dir::{
     APACHE_FOLDER, FOLDER, READ_ONLY_ADVICE, check_log, check_voter, expect_log, folder, prepare, take_initialize,
@@ -83,6 +83,7 @@ pub use secret::Secret;
 pub use security::{SecurityConfig, TlsConfig};
 pub use session::SessionConfig;
 pub use storage::{Autopurge, PurgeWhen, StorageConfig};
+pub use tls_builder::{TlsBuilder, TlsConfigError};
 pub use tree::TreeConfig;
 
 /// The effective configuration, after defaults, unit conversions and corrections.

@@ -58,7 +58,7 @@ impl Format {
             ("ip", address.as_deref()),
             ("operation", Some(operation.name())),
             ("znode", if is_reconfigured { Some(CONFIG_PATH) } else { operation.path() }),
-            ("znode_type", mode.map(znode_type)),
+            ("znode_type", mode.map(CreateMode::name)),
             ("acl", acl.as_deref()),
             ("count", count.as_deref()),
             ("result", Some(outcome.name())),
@@ -103,18 +103,6 @@ impl Format {
                 }
             }
         }
-    }
-}
-
-const fn znode_type(mode: CreateMode) -> &'static str {
-    match mode {
-        CreateMode::Persistent => "persistent",
-        CreateMode::Ephemeral => "ephemeral",
-        CreateMode::PersistentSequential => "persistent_sequential",
-        CreateMode::EphemeralSequential => "ephemeral_sequential",
-        CreateMode::Container => "container",
-        CreateMode::Ttl(_) => "persistent_with_ttl",
-        CreateMode::SequentialTtl(_) => "persistent_sequential_with_ttl",
     }
 }
 

@@ -7,9 +7,14 @@ use zoo_core::storage::{OperationError, StorageError};
 use zoo_core::wire::error_code::ErrorCode;
 
 use crate::client;
-use crate::server::node::{ServerFailed, StartError};
+use crate::rt::listener::BindError;
+use crate::rt::ring::OpenError;
+use crate::server::node::{self, ServerFailed};
 
 /// The error of a failed call. Its message names the operation, the path and the cause.
+///
+/// [`kind`](Self::kind) returns the cause as a value. The message already includes it, so
+/// [`source`](std::error::Error::source) is `None`.
 ///
 /// ```
 /// # use zoo_runtime as zoo_server;
@@ -100,7 +105,7 @@ pub enum ErrorKind {
     Start(#[from] StartError),
     /// The server stopped unexpectedly. It can be started again.
     #[error("the server stopped unexpectedly: {0}")]
-    ServerFailed(#[from] ServerFailed),
+    ServerFailed(ServerFailed),
     /// The disk failed, or the stored data is corrupted.
     #[error(transparent)]
     Storage(#[from] StorageError),
@@ -116,6 +121,12 @@ impl ErrorKind {
     }
 }
 
+impl From<ServerFailed> for ErrorKind {
+    fn from(error: ServerFailed) -> Self {
+        Self::ServerFailed(error)
+    }
+}
+
 impl From<client::Error> for ErrorKind {
     fn from(error: client::Error) -> Self {
         match error.code() {
@@ -124,7 +135,7 @@ impl From<client::Error> for ErrorKind {
             Some(ErrorCode::NOT_EMPTY) => Self::NotEmpty,
             Some(ErrorCode::BAD_VERSION) => Self::BadVersion,
             Some(ErrorCode::CONNECTION_LOSS | ErrorCode::SESSION_EXPIRED) | None => match error.kind() {
-                client::ErrorKind::InvalidPath(invalid) => Self::InvalidArgument(invalid.to_string()),
+                client::ErrorKind::InvalidPath(invalid) => Self::InvalidArgument(invalid.clone()),
                 kind => Self::Connection(kind.clone()),
             },
             Some(code) => Self::Rejected(code),
@@ -132,6 +143,7 @@ impl From<client::Error> for ErrorKind {
     }
 }
 
+#[doc(hidden)]
 impl From<OperationError> for ErrorKind {
     fn from(error: OperationError) -> Self {
         match error {
@@ -145,6 +157,48 @@ impl From<OperationError> for ErrorKind {
             OperationError::EphemeralParent => Self::Rejected(ErrorCode::NO_CHILDREN_FOR_EPHEMERALS),
             OperationError::Full => Self::DiskFull,
             OperationError::Failed(error) => Self::Storage(error),
+        }
+    }
+}
+
+/// Why a server did not start, or a storage did not open.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum StartError {
+    /// A port cannot be opened. The kind is [`io::ErrorKind::AddrInUse`] if another program listens there.
+    #[error(transparent)]
+    Bind(io::Error),
+    /// The data directory cannot be used. The kind is [`io::ErrorKind::ResourceBusy`] if another server or storage has
+    /// locked it.
+    #[error(transparent)]
+    DataDir(io::Error),
+    /// The stored data cannot be recovered.
+    #[error(transparent)]
+    Storage(StorageError),
+    /// The process has run out of threads, descriptors or memory.
+    #[error(transparent)]
+    Resources(io::Error),
+}
+
+impl StartError {
+    /// Keeps the message of an internal error, but not its type, which may change in any release.
+    pub(super) fn new(error: node::StartError) -> Self {
+        let message = error.to_string();
+        let with_kind = |kind| io::Error::new(kind, message);
+        match error {
+            node::StartError::Bind(error) => Self::Bind(with_kind(match error {
+                BindError::InUse { .. } => io::ErrorKind::AddrInUse,
+                BindError::Forbidden { .. } => io::ErrorKind::PermissionDenied,
+                BindError::NoSuchAddress { .. } => io::ErrorKind::AddrNotAvailable,
+                BindError::Name { source, .. } | BindError::Other { source, .. } => source.kind(),
+            })),
+            node::StartError::Folder(OpenError::Backend(_))
+            | node::StartError::Executor(_)
+            | node::StartError::Thread(_) => Self::Resources(with_kind(io::ErrorKind::Other)),
+            node::StartError::Folder(OpenError::Locked { .. }) => Self::DataDir(with_kind(io::ErrorKind::ResourceBusy)),
+            node::StartError::Folder(OpenError::Folder { source, .. }) => Self::DataDir(with_kind(source.kind())),
+            node::StartError::Folder(_) => Self::DataDir(with_kind(io::ErrorKind::InvalidData)),
+            node::StartError::Storage(error) => Self::Storage(error),
         }
     }
 }

@@ -15,7 +15,7 @@ use zoo_core::ids::ServerId;
 use zoo_core::quorum::Membership;
 
 use super::RECORD_LEN_MAX;
-use super::error::{Error, ErrorKind};
+use super::error::{Error, ErrorKind, StartError};
 use crate::admin::Whitelist;
 use crate::client::{self, Client, HostPort};
 use crate::rt::clock;
@@ -96,7 +96,7 @@ impl Group {
         drop(node.check_not_failed());
         let mut running = node.running();
         if running.is_none() {
-            let server = Server::start_hosted(node.options(self.settings), Hosting::Embedded);
+            let server = Server::start_hosted(node.options(self.settings), Hosting::Embedded).map_err(StartError::new);
             let server = server.map_err(|error| Error::new("start the server in", node.directory.display(), error))?;
             *running = Some(Running { server, session: None });
         }

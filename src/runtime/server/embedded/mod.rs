@@ -18,7 +18,7 @@ mod storage;
 
 pub use builder::Builder;
 pub use ensemble::Ensemble;
-pub use error::{Error, ErrorKind};
+pub use error::{Error, ErrorKind, StartError};
 pub use server::ZookeeperServer;
 pub use storage::Storage;
 

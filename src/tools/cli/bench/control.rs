@@ -43,7 +43,7 @@ impl Control {
 
     /// Creates an empty znode. Returns false if it already exists.
     pub(super) fn create(&mut self, path: &str) -> Result<bool, String> {
-        match self.connected_client()?.create_with(path, Some(b""), CreateMode::Persistent, &AclList::OPEN) {
+        match self.connected_client()?.create_with(path, b"", CreateMode::Persistent, &AclList::OPEN) {
             Ok(_) => Ok(true),
             Err(error) => expect_code(&error, ErrorCode::NODE_EXISTS).map(|()| false),
         }

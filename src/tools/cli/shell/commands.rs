@@ -18,7 +18,7 @@ use super::context::Context;
 use super::failure::{Failure, keeper_message};
 use super::options::{OptionSpec, Parsed, flag, value};
 use super::screen::Form;
-use super::walk::{breadth_first, depth_first, list_children};
+use super::walk::{breadth_first, depth_first, get_data, list_children};
 use super::{ensemble, print, quota};
 
 /// `deleteall` sends its deletes in multi requests, like Apache's `ZKUtil.deleteInBatch`. These two constants are the
@@ -227,7 +227,7 @@ fn create(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
         None => AclList::OPEN,
         Some(text) => read_acl(context, text),
     };
-    let created = context.client.create_with(&parsed.words[0], data, mode, &acl)?;
+    let created = context.client.create_nullable(&parsed.words[0], data, mode, &acl)?;
     context.screen.remark(format!("Created {created}"));
     Ok(Answer::of(&created))
 }
@@ -295,7 +295,7 @@ fn wants_watch(context: &Context<'_>, parsed: &Parsed, name: &str, options: &str
 fn get(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let path = &parsed.words[0];
     let watch = wants_watch(context, parsed, "get", "[-s] [-w]");
-    let (data, stat) = context.client.get_nullable(path, watch)?;
+    let (data, stat) = get_data(context.client, path, watch)?;
     let bytes = data.as_deref().unwrap_or(b"null");
     let answer = Answer::of(path).data(data.as_deref());
     let answer = if parsed.has("x") {
@@ -360,7 +360,11 @@ fn remove_watches(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Fail
         ("r", WatcherType::PersistentRecursive),
     ];
     let kind = kinds.iter().find(|(name, _)| parsed.has(name)).map_or(WatcherType::Any, |(_, kind)| *kind);
-    context.client.remove_watches(&parsed.words[0], kind, parsed.has("l"))?;
+    if parsed.has("l") {
+        context.client.force_remove_watches(&parsed.words[0], kind)?;
+    } else {
+        context.client.remove_watches(&parsed.words[0], kind)?;
+    }
     Ok(Answer::default())
 }
 
@@ -372,7 +376,7 @@ fn set(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
         text.to_vec()
     };
     let version = parsed.number("v")?;
-    let stat = context.client.set(path, &data, version)?;
+    let stat = context.client.set(path, data, version)?;
     Ok(Answer::of(path).stat(&stat, parsed.has("s")))
 }
 

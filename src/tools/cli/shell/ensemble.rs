@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use zoo_runtime::client::Reconfig;
+
 use super::answer::Answer;
 use super::context::Context;
 use super::failure::Failure;
@@ -12,7 +14,11 @@ pub(super) const RECONFIG_SYNTAX: &str = "[-s] [-v version] [[-file path] | [-me
 
 /// Runs `config [-c] [-w] [-s]`, which prints the ensemble's configuration.
 pub(super) fn config(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
-    let (data, stat) = context.client.config(parsed.has("w"))?;
+    let (data, stat) = if parsed.has("w") {
+        context.client.config_and_watch().map(|(data, stat, _)| (data, stat))?
+    } else {
+        context.client.config()?
+    };
     let data = data.unwrap_or_else(|| b"null".to_vec());
     let text = String::from_utf8_lossy(&data);
     let answer = if parsed.has("c") {
@@ -50,8 +56,12 @@ pub(super) fn reconfig(context: &Context<'_>, parsed: &Parsed) -> Result<Answer,
         Some(path) => Some(members_of_file(path)?),
         None => lower("members"),
     };
-    let (config, stat) =
-        context.client.reconfig(lower("add").as_deref(), lower("remove").as_deref(), members.as_deref(), version)?;
+    let (joining, leaving) = (lower("add"), lower("remove"));
+    let change = match &members {
+        Some(members) => Reconfig::Members(members),
+        None => Reconfig::Incremental { joining: joining.as_deref(), leaving: leaving.as_deref() },
+    };
+    let (config, stat) = context.client.reconfig(change, version)?;
     let answer = Answer::default().line("Committed new configuration:").bytes(&config);
     Ok(answer.field("config", String::from_utf8_lossy(&config).as_ref()).stat(&stat, parsed.has("s")))
 }

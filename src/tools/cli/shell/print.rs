@@ -131,18 +131,9 @@ pub(super) fn event(event: &Event) -> String {
     format!("WatchedEvent state:{state} type:{} path:{path}", event_type(kind))
 }
 
-/// The name of `kind` in Apache's `EventType` enum.
-pub(super) const fn event_type(kind: EventType) -> &'static str {
-    match kind {
-        EventType::None => "None",
-        EventType::NodeCreated => "NodeCreated",
-        EventType::NodeDeleted => "NodeDeleted",
-        EventType::NodeDataChanged => "NodeDataChanged",
-        EventType::NodeChildrenChanged => "NodeChildrenChanged",
-        EventType::DataWatchRemoved => "DataWatchRemoved",
-        EventType::ChildWatchRemoved => "ChildWatchRemoved",
-        EventType::PersistentWatchRemoved => "PersistentWatchRemoved",
-    }
+/// The name of `kind` in Apache's `EventType` enum. Our variants have the same names.
+pub(super) fn event_type(kind: EventType) -> String {
+    format!("{kind:?}")
 }
 
 /// The name of `state` in Apache's `ZooKeeper.States`. The shell shows it in the prompt.

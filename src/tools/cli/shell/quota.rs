@@ -123,7 +123,7 @@ pub(super) fn delete(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, F
     if let Some((_, key, _)) = kind {
         let mut track = Track::parse(&data)?;
         track.put(key, -1);
-        client.set(&limits, track.to_string().as_bytes(), None)?;
+        client.set(&limits, track.to_string(), None)?;
         return Ok(Answer::default());
     }
     let mut at = quota_path(path);
@@ -181,7 +181,7 @@ fn create(context: &Context<'_>, path: &str, limits: &Track) -> Result<(), Failu
                 }
             }
             warn_if_exceeded(context, &merged, &stats_at)?;
-            client.set(&limits_at, merged.to_string().as_bytes(), None)?;
+            client.set(&limits_at, merged.to_string(), None)?;
             Ok(())
         }
     }
@@ -189,7 +189,7 @@ fn create(context: &Context<'_>, path: &str, limits: &Track) -> Result<(), Failu
 
 fn create_unless_there(client: &Client, path: &str, track: Option<&Track>) -> Result<(), Failure> {
     let text = track.map(Track::to_string);
-    match client.create_with(path, text.as_deref().map(str::as_bytes), CreateMode::Persistent, &AclList::OPEN) {
+    match client.create_nullable(path, text.as_deref().map(str::as_bytes), CreateMode::Persistent, &AclList::OPEN) {
         Ok(_) => Ok(()),
         Err(error) if error.code() == Some(ErrorCode::NODE_EXISTS) => Ok(()),
         Err(error) => Err(error.into()),

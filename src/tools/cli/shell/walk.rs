@@ -25,7 +25,7 @@ pub(super) fn depth_first(
     watch: bool,
     visit: &mut dyn FnMut(&str) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    client.get_nullable(root, watch)?;
+    get_data(client, root, watch)?;
     visit(root)?;
     // Znodes whose children still have to be listed, with the next one on top.
     let mut stack = vec![root.to_owned()];
@@ -46,6 +46,15 @@ pub(super) fn depth_first(
 /// The path of a child.
 pub(super) fn join(parent: &str, child: &str) -> String {
     if parent == "/" { format!("/{child}") } else { format!("{parent}/{child}") }
+}
+
+/// Reads the data of a znode. With `watch`, also sets a watch, whose event the client's listener prints.
+pub(super) fn get_data(client: &Client, path: &str, watch: bool) -> Result<(Option<Vec<u8>>, Stat), Error> {
+    if watch {
+        client.get_nullable_and_watch(path).map(|(data, stat, _)| (data, stat))
+    } else {
+        client.get_nullable(path)
+    }
 }
 
 /// Lists the children of a znode. With `watch`, also sets a watch, whose event the client's listener prints.

@@ -73,7 +73,7 @@ fn path_of(request: &Request) -> Result<String, Failure> {
 pub(super) async fn znode(context: &Context, peer: &Peer, request: &Request) -> Reply {
     let path = path_of(request)?;
     read(context, peer, request, move |reader, _| {
-        let znode = reader.find(&path, Perms::READ.and(Perms::ADMIN))?;
+        let znode = reader.find(&path, Perms::READ | Perms::ADMIN)?;
         let (may_read, may_admin) = (reader.may(znode, Perms::READ), reader.may(znode, Perms::ADMIN));
         let entry = reader.view.acl(znode.acl_id());
         let acl = if may_admin { entry.list.borrowed() } else { acl::masked(entry) };

@@ -1,0 +1,75 @@
+//! The client's public API, used only through the paths that `zoo_server` exports.
+
+use std::error::Error;
+use std::fmt::Debug;
+use std::time::Duration;
+
+use zoo_server::client::{self, AclList, CreateMode, ErrorCode, EventType, Op, Reconfig, TlsBuilder, WatcherType};
+use zoo_server::{Client, ZookeeperServer};
+
+type TestResult = Result<(), Box<dyn Error>>;
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Fails to compile if a handle cannot be shared between threads, or if an error does not fit into `anyhow`.
+const _: () = {
+    const fn handle<T: Debug + Send + Sync>() {}
+    const fn error<T: Error + Send + Sync + 'static>() {}
+    handle::<(ZookeeperServer, zoo_server::Ensemble, zoo_server::Builder<ZookeeperServer>)>();
+    handle::<(Client, client::Builder, client::Watch, client::Connector, TlsBuilder)>();
+    handle::<std::sync::Mutex<zoo_server::Storage>>();
+    error::<zoo_server::Error>();
+    error::<zoo_server::StartError>();
+    error::<zoo_server::ServerFailed>();
+    error::<zoo_server::StorageError>();
+    error::<zoo_server::DiskError>();
+    error::<client::Error>();
+    error::<client::TlsConfigError>();
+};
+
+#[test]
+fn data_is_any_bytes_or_null() -> TestResult {
+    let server = ZookeeperServer::builder().start()?;
+    let client = server.client()?;
+    client.create("/text", "one")?;
+    client.set("/text", String::from("two"), None)?;
+    client.multi(&[Op::create("/bytes", &vec![1, 2]), Op::create("/empty", "")])?;
+    client.create_nullable("/null", None, CreateMode::Persistent, &AclList::OPEN)?;
+    for (path, data) in
+        [("/text", Some(&b"two"[..])), ("/bytes", Some(&[1, 2])), ("/empty", Some(&[])), ("/null", None)]
+    {
+        assert_eq!(client.get_nullable(path)?.0.as_deref(), data, "{path}");
+    }
+    let (data, _, watch) = client.get_nullable_and_watch("/null")?;
+    client.delete("/null", None)?;
+    assert_eq!((data, watch.recv_timeout(PATIENCE)?.kind), (None, EventType::NodeDeleted));
+    Ok(())
+}
+
+#[test]
+fn only_a_forced_removal_of_watches_works_without_a_server() -> TestResult {
+    let server = ZookeeperServer::builder().start()?;
+    let client = server.client()?;
+    let (config, stat, watch) = client.config_and_watch()?;
+    assert_eq!(client.config()?, (config, stat));
+    let refused = client.reconfig(Reconfig::Incremental { joining: None, leaving: Some("1") }, None).unwrap_err();
+    assert_eq!(refused.operation(), "reconfig");
+    assert!(client.check_watches("/zookeeper/config", WatcherType::Data)?);
+
+    server.crash();
+    let error = client.remove_watches("/zookeeper/config", WatcherType::Data).unwrap_err();
+    assert_eq!(error.code(), Some(ErrorCode::CONNECTION_LOSS));
+    client.force_remove_watches("/zookeeper/config", WatcherType::Data)?;
+    assert_eq!(watch.map(|event| event.kind).collect::<Vec<_>>(), []);
+    Ok(())
+}
+
+#[test]
+fn tls_errors_name_the_file_and_passwords_are_not_printed() {
+    let store = |name| format!("{}/tests/stores/{name}", env!("CARGO_MANIFEST_DIR"));
+    let tls = TlsBuilder::new().ca_file(store("ca.pem")).certificate_file(store("client.pem"));
+    tls.clone().property("zookeeper.client.secure", "false").build().expect("good files");
+    let error = tls.clone().ca_file(store("none.pem")).build().expect_err("no such file").to_string();
+    assert!(error.starts_with("ssl.trustStore.location: ") && error.contains("none.pem"), "{error}");
+    assert!(!format!("{:?}", tls.property("ssl.keyStore.password", "secret")).contains("secret"));
+}
