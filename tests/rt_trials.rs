@@ -1,12 +1,15 @@
 //! Stress tests of the runtime. They exercise the suspected bugs of glommio 0.9.0 with our workarounds in place.
 //!
 //! Each stress test (trial) prints its measurements (`cargo test --test rt_trials -- --nocapture`). The trials run one
-//! at a time and take about half a minute in total. To change the duration of each long trial, set `ZOO_TRIAL_SECONDS`,
-//! for example to 3600.
+//! at a time. A release build takes about half a minute per backend, and a debug build a fifth of that. To change the
+//! duration of each long trial, set `ZOO_TRIAL_SECONDS`, for example to 3600.
 //!
 //! A lost wake-up shows as a stall. Each executor has a periodic timer, the ticker, which would end the stall and hide
 //! the bug. The trials therefore set its period to an hour. They depend only on progress, not on the speed of the
 //! machine.
+
+#[path = "common/skip.rs"]
+mod skip;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -20,6 +23,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use skip::skip;
+use zoo_runtime::rt::backend::{Backend, Choice};
 use zoo_runtime::rt::executor::{self, JoinHandle, Options};
 use zoo_runtime::rt::inbox::{self, Receiver, Sender};
 use zoo_runtime::rt::limits;
@@ -36,9 +41,14 @@ fn alone() -> MutexGuard<'static, ()> {
     ONE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Shortens a duration in a debug build.
+fn scaled(seconds: u64) -> Duration {
+    Duration::from_secs(seconds) / if cfg!(debug_assertions) { 5 } else { 1 }
+}
+
 fn trial_length(default_seconds: u64) -> Duration {
     let asked = std::env::var("ZOO_TRIAL_SECONDS").ok().and_then(|text| text.parse().ok());
-    Duration::from_secs(asked.unwrap_or(default_seconds))
+    asked.map_or_else(|| scaled(default_seconds), Duration::from_secs)
 }
 
 /// Executor options with a tick of one hour, because a frequent tick would hide a lost wake-up.
@@ -445,7 +455,7 @@ fn thousands_of_connections_arrive_unevenly_and_idle_cheaply() {
     }
 
     let names = ["shard-0", "shard-1", "acceptor"];
-    let (before, window) = (cpu_time(&names), Duration::from_secs(3));
+    let (before, window) = (cpu_time(&names), scaled(3));
     thread::sleep(window);
     let idle_share = (cpu_time(&names) - before).as_secs_f64() / window.as_secs_f64();
     let grown = resident_bytes().saturating_sub(resident);
@@ -640,13 +650,11 @@ fn a_full_disk_is_told_and_room_is_found_again() {
             .arg(std::env::current_exe().expect("known"))
             .args(["--exact", "a_full_disk_is_told_and_room_is_found_again", "--nocapture"])
             .env(CHILD, folder.path())
-            .output()
-            .expect("unshare (util-linux) is installed");
+            .output();
+        let Ok(child) = child else { return skip("the program unshare") };
         let words = format!("{}{}", String::from_utf8_lossy(&child.stdout), String::from_utf8_lossy(&child.stderr));
-        let refused = child.status.code() == Some(77) || words.contains("unshare failed");
-        if refused {
-            println!("a full disk: NOT TRIED, this machine lets users make no namespaces: {words}");
-            return;
+        if child.status.code() == Some(77) || words.starts_with("unshare: ") {
+            return skip(&format!("user namespaces ({})", words.trim()));
         }
         assert!(child.status.success() && words.contains("full after"), "{words}");
         return;
@@ -689,6 +697,11 @@ fn a_full_disk_is_told_and_room_is_found_again() {
 #[test]
 fn the_trials_pass_on_epoll() {
     let _alone = alone();
+    start("backend", bare(), || async {}).join().expect("no panic");
+    if Choice::Auto.backend() == Backend::Epoll {
+        // They run on epoll anyway.
+        return;
+    }
     let child = Command::new("sh")
         .args(["-c", "ulimit -l 0 && exec \"$0\" --nocapture --skip the_trials_pass_on_epoll"])
         .arg(std::env::current_exe().expect("known"))

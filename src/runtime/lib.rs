@@ -6,6 +6,9 @@ pub mod admin;
 pub mod client;
 pub mod rt;
 pub mod server;
+#[cfg(test)]
+#[path = "../../tests/common/skip.rs"]
+mod skip;
 pub mod tls;
 
 // The examples and links in the API documentation use the same paths as in `zoo_server`.

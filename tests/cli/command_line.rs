@@ -24,6 +24,12 @@ fn run(folder: &Path, words: &[&str]) -> (Option<i32>, String, String) {
     (status.code(), String::from_utf8(stdout).expect("text"), String::from_utf8(stderr).expect("text"))
 }
 
+/// The lines of a log, without those that report a fallback on this machine.
+fn lines_on_any_machine(log: &str) -> Vec<&str> {
+    let fallbacks = ["io_uring is not available", "the file system refuses O_DIRECT"];
+    log.lines().filter(|line| !fallbacks.iter().any(|fallback| line.contains(fallback))).collect()
+}
+
 /// A running server. Killed if a test ends early.
 struct Running {
     child: Child,
@@ -62,13 +68,13 @@ impl Running {
 
     /// Sends SIGTERM and waits. Returns the exit code and the log output.
     fn terminate(self) -> (Option<i32>, String) {
-        self.signal("TERM");
+        self.signal(libc::SIGTERM);
         self.ended()
     }
 
-    fn signal(&self, name: &str) {
-        let (name, id) = (format!("-{name}"), self.child.id().to_string());
-        assert!(Command::new("kill").args([name, id]).status().expect("kill runs").success());
+    fn signal(&self, signal: libc::c_int) {
+        // SAFETY: the call takes only numbers.
+        assert_eq!(unsafe { libc::kill(self.child.id().cast_signed(), signal) }, 0);
     }
 
     /// Waits for the server to exit. Returns the exit code and the log output.
@@ -79,7 +85,7 @@ impl Running {
                 break status;
             }
             assert!(told.elapsed() < PATIENCE, "the server does not exit");
-            std::thread::yield_now();
+            std::thread::sleep(Duration::from_millis(1));
         };
         let mut stderr = String::new();
         if let Some(mut pipe) = self.child.stderr.take() {
@@ -122,7 +128,7 @@ fn a_server_serves_and_shuts_down() {
 
     let (code, err) = server.terminate();
     assert_eq!(code, Some(0));
-    let lines: Vec<_> = err.lines().collect();
+    let lines = lines_on_any_machine(&err);
     assert!(
         matches!(lines[..], [start, port, stop] if start.contains("server started")
             && port.contains("binding to port /127.0.0.1:") && stop.contains("shutting down")),
@@ -334,7 +340,7 @@ fn a_stalled_log_reader_does_not_block_the_server() {
     let stderr = server.child.stderr.take().expect("piped");
     let mut lines = BufReader::new(stderr).lines().map(|line| line.expect("text"));
     assert!(lines.any(|line| line.contains("log lines were dropped")));
-    server.signal("TERM");
+    server.signal(libc::SIGTERM);
     assert!(lines.last().is_some(), "the log is read to its end");
     assert_eq!(server.ended().0, Some(0));
 
@@ -359,16 +365,16 @@ fn closing_the_terminal_causes_a_clean_shutdown() {
     exposed.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let server = Running::spawn(&mut exposed);
     // When a terminal closes, the server gets SIGHUP twice: from the kernel and from the shell.
-    server.signal("HUP");
-    server.signal("HUP");
+    server.signal(libc::SIGHUP);
+    server.signal(libc::SIGHUP);
     let (code, err) = server.ended();
-    assert_eq!((code, err.lines().count()), (Some(0), 3), "start, port and stop: {err}");
+    assert_eq!((code, lines_on_any_machine(&err).len()), (Some(0), 3), "start, port and stop: {err}");
 
     let mut nohup = Command::new("nohup");
     nohup.arg(env!("CARGO_BIN_EXE_zoo-server")).current_dir(dir.path());
     nohup.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
     let server = Running::spawn(nohup.arg("run"));
-    server.signal("HUP");
+    server.signal(libc::SIGHUP);
     assert!(server.ask("srvr").starts_with("Zookeeper version"), "the server keeps running under nohup");
     assert_eq!(server.terminate().0, Some(0));
 }

@@ -3,3 +3,5 @@
 mod bench_tool;
 mod command_line;
 mod import_crash;
+#[path = "../common/skip.rs"]
+mod skip;

@@ -13,12 +13,13 @@ use zoo_core::storage::apache::{Limits, SnapReader, SnapWriter};
 use zoo_core::tree;
 use zoo_core::tree::ephemeral_type::OwnerOptions;
 
+use crate::skip::skip;
+
 #[test]
 fn apache_reads_what_we_write() {
     let is_there = |command: &str| Command::new(command).arg("-version").output().is_ok();
     if !is_there("javac") || !is_there("java") || !Path::new("/usr/share/java/zookeeper.jar").exists() {
-        println!("skipped: no Java, or no Apache ZooKeeper");
-        return;
+        return skip("Java and Debian's package libzookeeper-java");
     }
     let here = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/apache_snapshot");
     let body = fs::read(here.join("apache.body")).expect("the fixture");
@@ -34,7 +35,9 @@ fn apache_reads_what_we_write() {
     assert_ne!(ours, body, "the order of the znodes is our own");
     let (written, text) = (scratch.path().join("body"), scratch.path().join("text"));
     fs::write(&written, &ours).expect("written");
-    let run = Command::new(here.join("run")).arg("read").arg(&written).arg(&text).output().expect("it runs");
+    let mut command = Command::new(here.join("run"));
+    command.env("ZOO_SNAP_CLASSES", concat!(env!("CARGO_TARGET_TMPDIR"), "/apache_snapshot"));
+    let run = command.arg("read").arg(&written).arg(&text).output().expect("it runs");
     assert!(run.status.success(), "Apache rejects the snapshot: {}", String::from_utf8_lossy(&run.stdout));
     let expected = fs::read_to_string(here.join("apache.txt")).expect("the fixture");
     assert_eq!(fs::read_to_string(&text).expect("written"), expected);

@@ -8,5 +8,7 @@ mod crash_images;
 mod crash_rebuild;
 mod damage;
 mod recovery_speed;
+#[path = "../common/skip.rs"]
+mod skip;
 mod storage_fuzz;
 mod wire_fuzz;

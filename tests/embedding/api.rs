@@ -2,13 +2,16 @@
 //! process.
 
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{env, fs, io, thread};
 
+use zoo_runtime::rt::backend::{Backend, Choice};
 use zoo_server::client::{AclList, CreateMode};
 use zoo_server::{Client, Ensemble, Error, ErrorKind, StartError, Storage, ZookeeperServer};
+
+use crate::skip::skip;
 
 type TestResult = Result<(), Box<dyn std::error::Error>>;
 
@@ -24,17 +27,22 @@ fn in_child_process(body: impl FnOnce() -> TestResult) -> TestResult {
         return body();
     }
     let test = thread::current().name().expect("the test harness names its threads").to_owned();
-    let output =
-        Command::new(env::current_exe()?).args([&test, "--exact", "--nocapture"]).env(CHILD_VARIABLE, "1").output()?;
-    let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    let mut child = Command::new(env::current_exe()?);
+    let output = child.args([&test, "--exact"]).env(CHILD_VARIABLE, "1").stderr(Stdio::inherit()).output()?;
+    let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && text.contains("1 passed"), "{text}");
     Ok(())
 }
 
+/// Lowers a limit of this process to at most `value`. Raising it would need root.
 fn limit(resource: libc::__rlimit_resource_t, value: u64) {
+    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+    // SAFETY: the call writes one struct through a pointer that is valid for the call.
+    assert_eq!(unsafe { libc::getrlimit(resource, &raw mut limit) }, 0);
+    let value = value.min(limit.rlim_max);
     let limit = libc::rlimit { rlim_cur: value, rlim_max: value };
     // SAFETY: the call takes a number and a struct that is only read.
-    assert_eq!(unsafe { libc::setrlimit(resource, &raw const limit) }, 0, "the hard limit is below {value}");
+    assert_eq!(unsafe { libc::setrlimit(resource, &raw const limit) }, 0);
 }
 
 /// Limits this process's locked memory. Root is exempt from the limit, so a process that runs as root also switches to
@@ -310,8 +318,11 @@ fn each_call_may_come_from_another_thread() -> TestResult {
 fn restarts_leak_no_thread_or_descriptor() -> TestResult {
     in_child_process(|| {
         let (descriptors, threads) = descriptors_and_threads();
-        // The crate documentation promises that each idle executor keeps four descriptors and two threads.
-        let with_idle_executors = |count: usize| (descriptors + 4 * count, threads + 2 * count);
+        // The crate documentation promises that each idle executor keeps at most four descriptors and two threads.
+        let with_idle_executors = |count: usize| match Choice::Auto.backend() {
+            Backend::Uring => (descriptors + 4 * count, threads + 2 * count),
+            Backend::Epoll => (descriptors + 2 * count, threads + count),
+        };
         for _ in 0..5 {
             let server = ZookeeperServer::builder().start()?;
             server.create("/test", b"", 1)?;
@@ -396,7 +407,10 @@ fn an_ensemble_of_five_fits_the_usual_limit_of_locked_memory() -> TestResult {
         // Some kernels do not count io_uring rings as locked memory, so the ensemble may start even if its rings exceed
         // the limit. Also check that each server's lockable memory stays within the documented size.
         let per_server = lockable_bytes()? / 5;
-        assert!((1..=300 << 10).contains(&per_server), "{per_server} bytes per server");
+        if per_server == 0 {
+            skip("io_uring and 8 MiB of locked memory");
+        }
+        assert!(per_server <= 300 << 10, "{per_server} bytes per server");
         Ok(())
     })
 }

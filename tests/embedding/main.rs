@@ -3,3 +3,5 @@
 mod api;
 mod client;
 mod latency;
+#[path = "../common/skip.rs"]
+mod skip;

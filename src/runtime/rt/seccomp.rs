@@ -165,6 +165,8 @@ mod tests {
 
     #[test]
     fn only_the_feature_whose_call_kills_is_fatal() {
+        // The tests themselves may run under a filter that kills.
+        let already_fatal = find_fatal();
         for feature in Feature::ALL {
             let &(call, first, _) = feature.calls().last().expect("a feature has calls");
             let command = (call == libc::SYS_prctl).then_some(first as u32);
@@ -174,7 +176,9 @@ mod tests {
             {
                 let filtered = std::thread::spawn(move || install(call, command, action).map(|()| find_fatal()));
                 let fatal = filtered.join().expect("no panic").expect("a filter is allowed");
-                assert_eq!(fatal, Vec::from_iter((action != refuse).then_some(feature)), "{action:#x}");
+                let is_fatal =
+                    |other: &Feature| already_fatal.contains(other) || (*other == feature && action != refuse);
+                assert_eq!(fatal, Vec::from_iter(Feature::ALL.into_iter().filter(is_fatal)), "{action:#x}");
             }
         }
     }

@@ -10,6 +10,7 @@ use zoo_core::storage::apache::{Limits, read_snapshot};
 use zoo_core::tree;
 
 use super::site::{Apache, Site};
+use crate::skip::skip;
 
 /// Creates Apache's files for eight transactions, and lets `change` damage the log. `change` receives the log's bytes
 /// and the byte range of the record with zxid 6.
@@ -238,7 +239,7 @@ fn files_created_as_root_belong_to_the_servers_user() {
     const USER: u32 = 12345;
     let site = Site::standalone("data");
     if chown(site.path("data"), Some(USER), None).is_err() {
-        return println!("skipped: needs root");
+        return skip("root");
     }
     let owner = |path| fs::metadata(site.path(path)).expect("it exists").uid();
     site.put(&flipped_bit()).refuses("import", "log.2");

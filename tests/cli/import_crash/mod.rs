@@ -5,8 +5,6 @@ mod decisions;
 mod site;
 mod trace;
 
-use std::io::{self, Write};
-
 use site::{Apache, Site, State, small_segments};
 use zoo_core::ids::{Epoch, Zxid};
 use zoo_core::storage::apache::folder;
@@ -16,16 +14,18 @@ use zoo_core::storage::epochs::Epochs;
 use zoo_core::storage::sim_disk::SimDisk;
 use zoo_core::storage::{StorageError, recovery};
 
+use crate::skip::skip;
+
 fn figure(name: &str, cuts: usize) {
     assert!(cuts > 10, "{name}: only {cuts} power cuts");
-    // Write directly to stdout, because the test harness would capture the output of `println!`.
-    let line =
-        format!("\nFIGURE import_crash, {name}: {cuts} power cuts, 0 folders that do not start with the whole state\n");
-    io::stdout().write_all(line.as_bytes()).expect("written");
+    println!("{name}: the whole state survived each of {cuts} power cuts");
 }
 
 fn after_each_cut(name: &str, site: &Site, words: &str, check: impl Fn()) {
-    let images = trace::power_cuts(site.command(words));
+    let images = match trace::power_cuts(site.command(words)) {
+        Ok(images) => images,
+        Err(error) => return skip(&format!("ptrace ({error})")),
+    };
     for image in &images {
         println!("{:?}", image.keys());
         site.restore(image);

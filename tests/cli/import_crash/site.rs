@@ -1,12 +1,13 @@
 //! Helpers that create data folders for the tests and run the real binary on them.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Write};
+use std::net::Ipv4Addr;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use tempfile::TempDir;
 use zoo_core::ids::Zxid;
@@ -15,6 +16,7 @@ use zoo_core::storage::disk::Disk;
 use zoo_core::storage::sim_disk::SimDisk;
 use zoo_core::storage::{DurableTree, DurableTreeOptions, recovery};
 use zoo_core::time::WallTime;
+use zoo_runtime::rt::listener::PortReservation;
 use zoo_runtime::rt::ring::{self, Ring};
 
 use super::trace::Image;
@@ -137,6 +139,8 @@ pub(crate) struct Site {
     root: TempDir,
     log_dir: &'static str,
     members: u32,
+    /// The ports in the current `zoo.cfg`.
+    ports: RefCell<Vec<PortReservation>>,
 }
 
 impl Site {
@@ -152,7 +156,7 @@ impl Site {
     }
 
     fn new(log_dir: &'static str, members: u32) -> Self {
-        let site = Self { root: temporary_folder(), log_dir, members };
+        let site = Self { root: temporary_folder(), log_dir, members, ports: RefCell::default() };
         fs::create_dir(site.path("data")).expect("created");
         site
     }
@@ -198,13 +202,16 @@ impl Site {
     /// Writes `zoo.cfg`. Each call picks new ports, because the kernel may be slow to release the ports of a killed
     /// server.
     fn write_config(&self) {
-        static PORT: AtomicU32 = AtomicU32::new(9000);
-        // A loopback address per process keeps concurrent test runs apart.
-        let [_, high, middle, low] = std::process::id().to_be_bytes();
+        let reserve = || {
+            let reservation = PortReservation::new(Ipv4Addr::LOCALHOST.into()).expect("a free port");
+            let port = reservation.address().port();
+            self.ports.borrow_mut().push(reservation);
+            port
+        };
+        self.ports.borrow_mut().clear();
         let mut config = format!("{CONFIG}dataLogDir={}\n", self.log_dir);
         for id in 1..=self.members {
-            let port = PORT.fetch_add(2, Ordering::Relaxed);
-            config += &format!("server.{id}=127.{}.{middle}.{low}:{port}:{}\n", high + 128, port + 1);
+            config += &format!("server.{id}=127.0.0.1:{}:{}\n", reserve(), reserve());
         }
         fs::write(self.path("zoo.cfg"), config).expect("written");
     }

@@ -99,8 +99,8 @@ fn system_call(pid: i32) -> (libc::c_long, u64, u64) {
 }
 
 /// Runs the command until it exits or opens a port. Returns each distinct state (image) in which a power cut during
-/// that run could leave the command's working directory.
-pub(crate) fn power_cuts(mut command: Command) -> BTreeSet<Image> {
+/// that run could leave the command's working directory. Fails if ptrace is forbidden.
+pub(crate) fn power_cuts(mut command: Command) -> io::Result<BTreeSet<Image>> {
     const READ_ONLY: [libc::c_long; 6] =
         [libc::SYS_read, libc::SYS_pread64, libc::SYS_statx, libc::SYS_getdents64, libc::SYS_close, libc::SYS_fcntl];
     let root = command.get_current_dir().expect("a working directory").to_owned();
@@ -114,7 +114,7 @@ pub(crate) fn power_cuts(mut command: Command) -> BTreeSet<Image> {
             _ => Err(io::Error::last_os_error()),
         });
     }
-    let mut child = command.spawn().expect("ptrace is permitted");
+    let mut child = command.spawn()?;
     let pid = child.id().cast_signed();
     let mut images = BTreeSet::new();
     loop {
@@ -138,7 +138,7 @@ pub(crate) fn power_cuts(mut command: Command) -> BTreeSet<Image> {
                 child.kill().expect("killed");
                 let output = child.wait_with_output().expect("ended");
                 assert!(call == libc::SYS_listen || argument == 0, "{output:?}");
-                return images;
+                return Ok(images);
             }
             _ => {}
         }
