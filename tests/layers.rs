@@ -37,6 +37,8 @@ const LAYERS: &[(&str, u8)] = &[
 const CONFINED: &[(&str, &[&str])] = &[
     ("glommio::", &["rt"]),
     ("io_uring::", &["rt"]),
+    ("rustix::", &["rt"]),
+    ("tempfile::", &["rt"]),
     ("hyper::", &["http", "cli"]),
     ("tokio::net", &["http", "cli"]),
     ("std::net::Tcp", &["rt", "client", "cli"]),
@@ -50,7 +52,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("HashMap::new", &["rt", "server", "cli"]),
     ("HashSet::new", &["rt", "server", "cli"]),
     ("RandomState", &["rt"]),
-    ("rand::", &[]),
+    ("rand::", &["rt"]),
 ];
 
 /// Modules that may contain `unsafe`. Clippy requires a safety comment on each block.

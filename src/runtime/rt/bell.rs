@@ -19,10 +19,11 @@
 //! first signal clears `armed`, so a burst of signals costs only one system call. A spurious wake-up is harmless.
 
 use std::io;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use rustix::event::{EventfdFlags, eventfd};
 use socket2::{Domain, Socket, Type};
 
 /// The number of slots per bell.
@@ -53,14 +54,7 @@ impl Bell {
 
     /// Creates a bell for a thread that owns a data folder.
     pub(crate) fn for_ring() -> io::Result<Arc<Self>> {
-        // SAFETY: eventfd takes no pointer. A non-negative result is a new descriptor with no other owner.
-        let button = unsafe {
-            let fd = libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK);
-            if fd < 0 {
-                return Err(io::Error::last_os_error());
-            }
-            OwnedFd::from_raw_fd(fd)
-        };
+        let button = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
         Ok(Arc::new(Self::new(Button::Event(button))))
     }
 
@@ -105,19 +99,17 @@ impl Bell {
     }
 
     /// The eventfd that the owner polls. Panics for an executor's bell, which uses a socket pair.
-    pub(crate) fn event_fd(&self) -> i32 {
+    pub(crate) fn event_fd(&self) -> BorrowedFd<'_> {
         match &self.button {
-            Button::Event(fd) => fd.as_raw_fd(),
+            Button::Event(fd) => fd.as_fd(),
             Button::Socket(_) => panic!("an executor's bell has no eventfd"),
         }
     }
 
     /// Resets the eventfd. Only the owner calls this.
     pub(crate) fn silence(&self) {
-        let mut count = [0_u8; 8];
-        // SAFETY: `count` is 8 writable bytes, as a read from an eventfd requires. A failure is harmless: EAGAIN means
-        // that the eventfd was already reset.
-        unsafe { libc::read(self.event_fd(), count.as_mut_ptr().cast(), count.len()) };
+        // A failure is harmless: EAGAIN means that the eventfd was already reset.
+        let _ = rustix::io::read(self.event_fd(), &mut [0; 8]);
     }
 
     /// Writes to the wake-up descriptor. A write can fail for only two reasons, and both are harmless. If the buffer is
@@ -130,9 +122,7 @@ impl Bell {
             }
             Button::Event(fd) => {
                 // An eventfd expects a 64-bit integer in native byte order.
-                let one: [u8; 8] = bytemuck::cast(1_u64);
-                // SAFETY: `one` is 8 readable bytes, as a write to an eventfd requires.
-                unsafe { libc::write(fd.as_raw_fd(), one.as_ptr().cast(), one.len()) };
+                let _ = rustix::io::write(fd, bytemuck::bytes_of(&1_u64));
             }
         }
     }
@@ -140,6 +130,8 @@ impl Bell {
 
 #[cfg(test)]
 mod tests {
+    use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
     use super::*;
 
     #[test]
@@ -165,11 +157,9 @@ mod tests {
         let bell = Bell::for_ring().expect("an eventfd");
         assert!(bell.arm());
         bell.wake(0);
-        let mut poll = libc::pollfd { fd: bell.event_fd(), events: libc::POLLIN, revents: 0 };
-        // SAFETY: the pointer refers to one valid `pollfd`, and the count is 1.
-        assert_eq!(unsafe { libc::poll(&raw mut poll, 1, 0) }, 1);
+        let mut awaited = [PollFd::from_borrowed_fd(bell.event_fd(), PollFlags::IN)];
+        assert_eq!(poll(&mut awaited, Some(&Timespec::default())), Ok(1));
         bell.silence();
-        // SAFETY: the pointer refers to one valid `pollfd`, and the count is 1.
-        assert_eq!(unsafe { libc::poll(&raw mut poll, 1, 0) }, 0);
+        assert_eq!(poll(&mut awaited, Some(&Timespec::default())), Ok(0));
     }
 }

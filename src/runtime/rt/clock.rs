@@ -4,6 +4,7 @@
 use std::sync::OnceLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use rustix::time::{ClockId, clock_gettime};
 use zoo_core::time::{Instant, WallTime};
 
 /// Monotonic time in microseconds since the first call in this process. It never decreases, even across threads.
@@ -18,10 +19,7 @@ pub fn now() -> Instant {
 }
 
 fn boot_time_us() -> u64 {
-    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the call writes one timespec through a pointer that is valid for the whole call.
-    let code = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut time) };
-    assert!(code == 0, "clock_gettime(CLOCK_BOOTTIME) failed; Linux has that clock since 2.6.39");
+    let time = clock_gettime(ClockId::Boottime);
     time.tv_sec.cast_unsigned() * 1_000_000 + time.tv_nsec.cast_unsigned() / 1000
 }
 

@@ -12,13 +12,15 @@ use std::future::{Future, poll_fn};
 use std::io;
 use std::mem::ManuallyDrop;
 use std::net::SocketAddr;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Wake, Waker, ready};
 use std::time::{Duration, Instant};
 
 use futures_lite::future::BoxedLocal;
+use rustix::io::Errno;
+use rustix::net::{RecvFlags, recv};
 use slab::Slab;
 use socket2::{Domain, Protocol, SockRef, Type};
 
@@ -291,12 +293,8 @@ impl Socket {
     pub(super) fn poll_read(&mut self, cx: &Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
         loop {
             ready!(self.poll_readable(cx))?;
-            // SAFETY: the descriptor is open, and the call writes at most `buffer.len()` bytes to the buffer.
-            let len = unsafe {
-                libc::recv(self.fd.as_raw_fd(), buffer.as_mut_ptr().cast(), buffer.len(), libc::MSG_DONTWAIT)
-            };
-            match usize::try_from(len).map_err(|_| io::Error::last_os_error()) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+            match recv(&self.fd, &mut *buffer, RecvFlags::DONTWAIT).map(|(len, _)| len) {
+                Err(Errno::AGAIN) => {
                     self.with_readiness(|socket| socket.input = Input::Drained)?;
                 }
                 // A short read has emptied the socket. Knowing that saves a second system call per request.
@@ -308,7 +306,7 @@ impl Socket {
                     })?;
                     return Poll::Ready(Ok(len));
                 }
-                read => return Poll::Ready(read),
+                read => return Poll::Ready(Ok(read?)),
             }
         }
     }

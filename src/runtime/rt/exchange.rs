@@ -1,10 +1,11 @@
 //! Atomically swaps two paths on one file system.
 
-use std::ffi::CString;
 use std::fs;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::io::Errno;
 
 /// Swaps the paths `new` and `old`, atomically if the file system supports it. Otherwise it uses three renames, and
 /// `old` is briefly missing.
@@ -12,17 +13,9 @@ use std::path::Path;
 /// # Errors
 /// If a rename fails.
 pub fn exchange(new: &Path, old: &Path) -> io::Result<()> {
-    let [from, to] = [new, old].map(|path| CString::new(path.as_os_str().as_bytes()));
-    let (from, to) = (from?, to?);
-    // SAFETY: both strings are NUL-terminated and live until the call returns.
-    let result =
-        unsafe { libc::renameat2(libc::AT_FDCWD, from.as_ptr(), libc::AT_FDCWD, to.as_ptr(), libc::RENAME_EXCHANGE) };
-    if result == 0 {
-        return Ok(());
-    }
-    let error = io::Error::last_os_error();
-    if !matches!(error.raw_os_error(), Some(libc::EINVAL | libc::ENOSYS)) {
-        return Err(error);
+    match renameat_with(CWD, new, CWD, old, RenameFlags::EXCHANGE) {
+        Err(Errno::INVAL | Errno::NOSYS) => {}
+        result => return Ok(result?),
     }
     let aside = new.with_extension("aside");
     fs::rename(old, &aside)?;

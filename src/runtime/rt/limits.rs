@@ -7,6 +7,10 @@ use std::sync::Once;
 use std::thread;
 use std::time::Duration;
 
+use rustix::io::Errno;
+use rustix::process::{Resource, Rlimit, getpid, nice, setrlimit};
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+
 use crate::rt::seccomp::{self, Feature};
 
 /// A limit of the process, as `ulimit` shows it; `u64::MAX` is "unlimited".
@@ -20,46 +24,43 @@ pub struct Limit {
 
 /// Raises the soft limit of open files to the hard limit, and returns the resulting limits.
 pub fn raise_open_files() -> io::Result<Limit> {
-    raise(libc::RLIMIT_NOFILE)
+    raise(Resource::Nofile)
 }
 
 /// Raises the soft limit of locked memory to the hard limit if it is below `least` bytes. Returns the resulting limits.
 pub(super) fn raise_locked_memory(least: u64) -> io::Result<Limit> {
-    let limit = get(libc::RLIMIT_MEMLOCK)?;
-    Ok(if limit.soft < least { raise(libc::RLIMIT_MEMLOCK).unwrap_or(limit) } else { limit })
+    let limit = get(Resource::Memlock)?;
+    Ok(if limit.soft < least { raise(Resource::Memlock).unwrap_or(limit) } else { limit })
 }
 
-fn raise(resource: libc::__rlimit_resource_t) -> io::Result<Limit> {
+fn raise(resource: Resource) -> io::Result<Limit> {
     let limit = get(resource)?;
     if limit.soft < limit.hard {
-        let raised = libc::rlimit { rlim_cur: limit.hard, rlim_max: limit.hard };
-        // SAFETY: `raised` is a valid struct, and the call only reads it.
-        if unsafe { libc::setrlimit(resource, &raw const raised) } != 0 {
-            return Err(io::Error::last_os_error());
-        }
+        setrlimit(resource, Rlimit { current: Some(limit.hard), maximum: Some(limit.hard) })?;
     }
     get(resource)
 }
 
 /// The limit of open files.
 pub fn open_files() -> io::Result<Limit> {
-    get(libc::RLIMIT_NOFILE)
+    get(Resource::Nofile)
 }
 
 /// The process's limit on address space, in bytes (`ulimit -v`).
 pub fn address_space() -> io::Result<Limit> {
-    get(libc::RLIMIT_AS)
+    get(Resource::As)
 }
 
 /// Returns the limit on the size of the heap and the stacks, in bytes (`ulimit -d`).
 pub fn data() -> io::Result<Limit> {
-    get(libc::RLIMIT_DATA)
+    get(Resource::Data)
 }
 
-fn get(resource: libc::__rlimit_resource_t) -> io::Result<Limit> {
+/// rustix assumes that this call cannot fail, but a seccomp filter can reject it.
+fn get(resource: Resource) -> io::Result<Limit> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: the pointer refers to `limit`, a valid struct that the call may write to.
-    if unsafe { libc::getrlimit(resource, &raw mut limit) } != 0 {
+    if unsafe { libc::getrlimit(resource as _, &raw mut limit) } != 0 {
         return Err(io::Error::last_os_error());
     }
     Ok(Limit { soft: limit.rlim_cur, hard: limit.rlim_max })
@@ -67,16 +68,8 @@ fn get(resource: libc::__rlimit_resource_t) -> io::Result<Limit> {
 
 /// The cores that this process may run on (taskset, cpusets), in order. Never empty.
 pub fn cores() -> io::Result<Vec<usize>> {
-    // SAFETY: an all-zero `cpu_set_t` is valid. The call is given the size of `set`, and writes no more than that.
-    let set = unsafe {
-        let mut set: libc::cpu_set_t = std::mem::zeroed();
-        if libc::sched_getaffinity(0, size_of::<libc::cpu_set_t>(), &raw mut set) != 0 {
-            return Err(io::Error::last_os_error());
-        }
-        set
-    };
-    // SAFETY: the index is below the set's size.
-    Ok((0..libc::CPU_SETSIZE as usize).filter(|&core| unsafe { libc::CPU_ISSET(core, &set) }).collect())
+    let set = sched_getaffinity(None)?;
+    Ok((0..CpuSet::MAX_CPU).filter(|&core| set.is_set(core)).collect())
 }
 
 /// Spawns a thread, pinned to `core` if given. Without `core`, the thread may run on any core of the process and has
@@ -103,21 +96,15 @@ fn forget_inherited() {
     if seccomp::check(Feature::Pinning).is_err() {
         return;
     }
-    // SAFETY: an all-zero `cpu_set_t` is valid. Both calls are given the size of `set`, and access no more than that.
-    unsafe {
-        let mut set: libc::cpu_set_t = std::mem::zeroed();
-        if libc::sched_getaffinity(libc::getpid(), size_of::<libc::cpu_set_t>(), &raw mut set) == 0 {
-            libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &raw const set);
-        }
-    }
+    let _ = sched_getaffinity(Some(getpid())).and_then(|set| sched_setaffinity(None, &set));
 }
 
 /// Lowers the priority of this thread and of the threads that it starts later. On a busy core, such a thread gets about
 /// a tenth of the time that a normal thread gets.
 pub fn lower_priority() {
     if seccomp::check(Feature::Priority).is_ok() {
-        // SAFETY: the call takes no pointer. On Linux it affects only this thread. A failure changes nothing.
-        unsafe { libc::nice(10) };
+        // On Linux, this affects only this thread. A failure changes nothing.
+        let _ = nice(10);
     }
 }
 
@@ -136,21 +123,22 @@ fn set_turn(nanos: u64) {
     if seccomp::check(Feature::TimeSlice).is_err() {
         return;
     }
-    let size = size_of::<libc::sched_attr>() as u32;
-    // SAFETY: an all-zero sched_attr is valid, and the calls access at most its size. Thread id 0 means that they
-    // affect only this thread. The policy and the niceness are written back unchanged.
+    // Change nothing if the attributes cannot be read, or if the operator has chosen another scheduling policy.
+    let Some(mut attributes) = scheduling().filter(|now| now.sched_policy == libc::SCHED_OTHER as u32) else { return };
+    attributes.size = size_of_val(&attributes) as u32;
+    attributes.sched_runtime = nanos;
+    // Ignore errors: if a container's seccomp filter rejects the call, the time slice just stays unchanged.
+    // SAFETY: the call reads at most `attributes.size` bytes. Thread id 0 means that it affects only this thread.
+    unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) };
+}
+
+/// The scheduling attributes of this thread.
+fn scheduling() -> Option<libc::sched_attr> {
+    // SAFETY: an all-zero sched_attr is valid, and the call writes at most its size.
     unsafe {
         let mut attributes: libc::sched_attr = std::mem::zeroed();
-        if libc::syscall(libc::SYS_sched_getattr, 0, &raw mut attributes, size, 0) != 0
-            || attributes.sched_policy != libc::SCHED_OTHER as u32
-        {
-            // Change nothing if the attributes cannot be read, or if the operator has chosen another scheduling policy.
-            return;
-        }
-        attributes.size = size;
-        attributes.sched_runtime = nanos;
-        // Ignore errors: if a container's seccomp filter rejects the call, the time slice just stays unchanged.
-        libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0);
+        let size = size_of_val(&attributes) as u32;
+        (libc::syscall(libc::SYS_sched_getattr, 0, &raw mut attributes, size, 0) == 0).then_some(attributes)
     }
 }
 
@@ -166,16 +154,12 @@ pub(super) fn pin(core: usize) -> bool {
 
 fn try_pin(core: usize) -> io::Result<()> {
     seccomp::check(Feature::Pinning)?;
-    if core >= libc::CPU_SETSIZE as usize {
-        return Err(io::Error::from_raw_os_error(libc::EINVAL));
+    if core >= CpuSet::MAX_CPU {
+        return Err(Errno::INVAL.into());
     }
-    // SAFETY: an all-zero cpu_set_t is valid, and `core` fits into it. `sched_setaffinity` only reads `set`.
-    let result = unsafe {
-        let mut set: libc::cpu_set_t = std::mem::zeroed();
-        libc::CPU_SET(core, &mut set);
-        libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &raw const set)
-    };
-    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    let mut set = CpuSet::new();
+    set.set(core);
+    Ok(sched_setaffinity(None, &set)?)
 }
 
 #[cfg(test)]
@@ -191,13 +175,8 @@ mod tests {
     #[test]
     fn short_time_slices_leave_policy_and_niceness_unchanged() {
         let of_this_thread = || {
-            // SAFETY: an all-zero sched_attr is valid, and the call writes at most its size.
-            unsafe {
-                let mut attributes: libc::sched_attr = std::mem::zeroed();
-                let size = size_of::<libc::sched_attr>() as u32;
-                assert_eq!(libc::syscall(libc::SYS_sched_getattr, 0, &raw mut attributes, size, 0), 0);
-                (attributes.sched_policy, attributes.sched_nice, attributes.sched_runtime)
-            }
+            let attributes = scheduling().expect("readable");
+            (attributes.sched_policy, attributes.sched_nice, attributes.sched_runtime)
         };
         thread::spawn(move || {
             let (policy, nice, before) = of_this_thread();

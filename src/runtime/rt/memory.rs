@@ -7,7 +7,6 @@
 //! Files on tmpfs count towards the limits of the machine and the control groups, although no process has them mapped.
 
 use std::fs;
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -139,12 +138,7 @@ fn heap_bytes() -> Option<u64> {
 pub(super) fn is_in_memory(folder: &Path) -> bool {
     const RAMFS_MAGIC: libc::c_long = 0x8584_58f6;
     let Ok(folder) = fs::File::open(folder) else { return false };
-    // SAFETY: an all-zero struct is valid, the call writes at most its size, and the descriptor is open.
-    unsafe {
-        let mut found: libc::statfs = std::mem::zeroed();
-        libc::fstatfs(folder.as_raw_fd(), &raw mut found) == 0
-            && matches!(found.f_type, libc::TMPFS_MAGIC | RAMFS_MAGIC)
-    }
+    rustix::fs::fstatfs(folder).is_ok_and(|found| matches!(found.f_type, libc::TMPFS_MAGIC | RAMFS_MAGIC))
 }
 
 /// The space that the files in `folder` occupy, including preallocated blocks.
@@ -153,7 +147,7 @@ fn allocated_bytes(folder: &Path) -> u64 {
     files.filter_map(|file| file.metadata().ok()).map(|file| file.blocks() * 512).sum()
 }
 
-fn sysconf(name: libc::c_int) -> Option<u64> {
+pub(super) fn sysconf(name: libc::c_int) -> Option<u64> {
     // SAFETY: `sysconf` takes no pointers.
     u64::try_from(unsafe { libc::sysconf(name) }).ok().filter(|value| *value > 0)
 }

@@ -8,9 +8,14 @@
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::time::{Duration, Instant};
 
+use rustix::buffer::spare_capacity;
+use rustix::event::epoll::{self, CreateFlags, Event, EventData, EventFlags};
+use rustix::io::{Errno, retry_on_intr};
+use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec};
+use rustix::time::{timerfd_create, timerfd_settime};
 use socket2::{Domain, Protocol, Socket, Type};
 
 /// The number of events that one wait can report by default. The next wait reports the remaining events.
@@ -19,13 +24,12 @@ const EVENTS_DEFAULT: usize = 1024;
 const TIMER_TOKEN: usize = usize::MAX;
 
 /// A set of sockets that epoll monitors. Closing a socket removes it from the set.
-#[derive(Debug)]
 pub struct Poller {
     epoll: OwnedFd,
     timer: OwnedFd,
     /// When the timer expires, until its event has arrived.
     expiry: Option<Instant>,
-    events: Vec<libc::epoll_event>,
+    events: Vec<Event>,
 }
 
 /// The readiness of one socket.
@@ -44,14 +48,8 @@ pub struct Ready {
 impl Poller {
     /// Creates an empty poller.
     pub fn new() -> io::Result<Self> {
-        let own = |fd| {
-            // SAFETY: a result that is not negative is a new descriptor with no other owner.
-            if fd < 0 { Err(io::Error::last_os_error()) } else { Ok(unsafe { OwnedFd::from_raw_fd(fd) }) }
-        };
-        // SAFETY: the call takes no pointers.
-        let epoll = own(unsafe { libc::epoll_create1(libc::EPOLL_CLOEXEC) })?;
-        // SAFETY: the call takes no pointers.
-        let timer = own(unsafe { libc::timerfd_create(libc::CLOCK_MONOTONIC, libc::TFD_CLOEXEC) })?;
+        let epoll = epoll::create(CreateFlags::CLOEXEC)?;
+        let timer = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC)?;
         let this = Self { epoll, timer, expiry: None, events: Vec::with_capacity(EVENTS_DEFAULT) };
         this.register(&this.timer, TIMER_TOKEN)?;
         Ok(this)
@@ -61,26 +59,20 @@ impl Poller {
     ///
     /// # Panics
     /// If `token` is `usize::MAX`, which the poller's timer uses.
-    pub fn add(&self, socket: &impl AsRawFd, token: usize) -> io::Result<()> {
+    pub fn add(&self, socket: &impl AsFd, token: usize) -> io::Result<()> {
         assert_ne!(token, TIMER_TOKEN, "the poller reserves this token");
         self.register(socket, token)
     }
 
-    fn register(&self, socket: &impl AsRawFd, token: usize) -> io::Result<()> {
-        let interest = libc::EPOLLIN | libc::EPOLLOUT | libc::EPOLLRDHUP | libc::EPOLLET;
-        let mut event = libc::epoll_event { events: interest.cast_unsigned(), u64: token as u64 };
-        // SAFETY: both descriptors are open while they are borrowed, and the event is only read.
-        let result =
-            unsafe { libc::epoll_ctl(self.epoll.as_raw_fd(), libc::EPOLL_CTL_ADD, socket.as_raw_fd(), &raw mut event) };
-        if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    fn register(&self, socket: &impl AsFd, token: usize) -> io::Result<()> {
+        let interest = EventFlags::IN | EventFlags::OUT | EventFlags::RDHUP | EventFlags::ET;
+        Ok(epoll::add(&self.epoll, socket, EventData::new_u64(token as u64), interest)?)
     }
 
     /// Stops watching a socket that was added.
-    pub(super) fn remove(&self, socket: &impl AsRawFd) {
-        // SAFETY: both descriptors are open, and this operation ignores the event. It cannot fail for an added socket.
-        unsafe {
-            libc::epoll_ctl(self.epoll.as_raw_fd(), libc::EPOLL_CTL_DEL, socket.as_raw_fd(), std::ptr::null_mut())
-        };
+    pub(super) fn remove(&self, socket: &impl AsFd) {
+        // This cannot fail for an added socket.
+        let _ = epoll::delete(&self.epoll, socket);
     }
 
     /// Lets the next wait report this many sockets at once.
@@ -97,21 +89,11 @@ impl Poller {
 
     /// Like [`Poller::wait`], with a deadline or none.
     pub(super) fn wait_until(&mut self, deadline: Option<Instant>) -> io::Result<usize> {
-        let timeout = if deadline.map_or(Ok(true), |deadline| self.set_timer(deadline))? { -1 } else { 0 };
+        let may_sleep = deadline.map_or(Ok(true), |deadline| self.set_timer(deadline))?;
+        let timeout = (!may_sleep).then(Timespec::default);
         self.events.clear();
-        let capacity = libc::c_int::try_from(self.events.capacity()).unwrap_or(libc::c_int::MAX);
-        let count = loop {
-            // SAFETY: the kernel writes at most `capacity` events, for which the vector has space.
-            let count =
-                unsafe { libc::epoll_wait(self.epoll.as_raw_fd(), self.events.as_mut_ptr(), capacity, timeout) };
-            match usize::try_from(count).map_err(|_| io::Error::last_os_error()) {
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                count => break count?,
-            }
-        };
-        // SAFETY: the kernel has filled in `count` events, at most `capacity`.
-        unsafe { self.events.set_len(count) };
-        self.events.retain(|event| event.u64 as usize != TIMER_TOKEN);
+        let count = retry_on_intr(|| epoll::wait(&self.epoll, spare_capacity(&mut self.events), timeout.as_ref()))?;
+        self.events.retain(|event| event.data.u64() as usize != TIMER_TOKEN);
         if self.events.len() < count {
             self.expiry = None;
         }
@@ -125,15 +107,10 @@ impl Poller {
         if left.is_zero() || self.expiry.is_some_and(|expiry| expiry <= deadline) {
             return Ok(!left.is_zero());
         }
-        let setting = libc::itimerspec {
-            it_interval: libc::timespec { tv_sec: 0, tv_nsec: 0 },
-            it_value: libc::timespec { tv_sec: left.as_secs().cast_signed(), tv_nsec: left.subsec_nanos().into() },
-        };
+        let it_value = Timespec::try_from(left).map_err(|_| Errno::INVAL)?;
+        let setting = Itimerspec { it_interval: Timespec::default(), it_value };
         // Setting the timer also clears its last expiration, so the descriptor is never read.
-        // SAFETY: the descriptor is open, the setting is only read, and the old setting is not requested.
-        if unsafe { libc::timerfd_settime(self.timer.as_raw_fd(), 0, &raw const setting, std::ptr::null_mut()) } != 0 {
-            return Err(io::Error::last_os_error());
-        }
+        timerfd_settime(&self.timer, TimerfdTimerFlags::empty(), &setting)?;
         self.expiry = Some(deadline);
         Ok(true)
     }
@@ -143,14 +120,13 @@ impl Poller {
     /// # Panics
     /// If `at` is out of range.
     pub fn ready(&self, at: usize) -> Ready {
-        let event = self.events[at];
-        let any = |bits: libc::c_int| event.events & bits.cast_unsigned() != 0;
-        let broken = libc::EPOLLERR | libc::EPOLLHUP;
+        let Event { flags, data } = self.events[at];
+        let broken = EventFlags::ERR | EventFlags::HUP;
         Ready {
-            token: event.u64 as usize,
-            readable: any(libc::EPOLLIN | libc::EPOLLRDHUP | broken),
-            writable: any(libc::EPOLLOUT | broken),
-            ended: any(libc::EPOLLRDHUP | broken),
+            token: data.u64() as usize,
+            readable: flags.intersects(EventFlags::IN | EventFlags::RDHUP | broken),
+            writable: flags.intersects(EventFlags::OUT | broken),
+            ended: flags.intersects(EventFlags::RDHUP | broken),
         }
     }
 }

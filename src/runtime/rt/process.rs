@@ -3,11 +3,12 @@
 
 use std::ffi::CStr;
 use std::hash::{BuildHasher, Hasher, RandomState};
-use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::time::Duration;
-use std::{env, fs};
+use std::{env, fs, io};
 
+use rustix::rand::{GetRandomFlags, getrandom};
+use rustix::time::{ClockId, clock_gettime};
 use socket2::{Domain, Socket, Type};
 
 use super::memory::{self, Memory};
@@ -25,18 +26,13 @@ pub fn random() -> u64 {
 pub fn random_bytes<const N: usize>() -> [u8; N] {
     const { assert!(N <= 256, "getrandom may return fewer bytes above 256") };
     let mut bytes = [0; N];
-    // SAFETY: the buffer is exclusively ours and `N` bytes long.
-    let len = unsafe { libc::getrandom(bytes.as_mut_ptr().cast(), N, 0) };
-    assert_eq!(usize::try_from(len), Ok(N), "getrandom failed");
+    assert_eq!(getrandom(&mut bytes, GetRandomFlags::empty()), Ok(N), "getrandom failed");
     bytes
 }
 
 /// The processor time that this process has used so far, all its threads together.
 pub fn cpu_time() -> Duration {
-    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the struct is valid for writes. Every Linux kernel has this clock, so the call cannot fail.
-    unsafe { libc::clock_gettime(libc::CLOCK_PROCESS_CPUTIME_ID, &raw mut time) };
-    Duration::new(u64::try_from(time.tv_sec).unwrap_or(0), u32::try_from(time.tv_nsec).unwrap_or(0))
+    clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()
 }
 
 /// Releases freed memory to the operating system. Without this call, glibc keeps megabytes of freed memory after heavy
@@ -87,13 +83,13 @@ pub fn open_files() -> Option<u64> {
 /// Returns the free space and the total size of the file system that contains `folder`, in bytes. The free space counts
 /// only what an unprivileged user can write.
 pub fn disk_space(folder: &Path) -> Option<(u64, u64)> {
-    let folder = fs::File::open(folder).ok()?;
-    // SAFETY: an all-zero struct is valid, the call writes at most its size, and the descriptor is open.
-    let found = unsafe {
-        let mut found: libc::statvfs = std::mem::zeroed();
-        (libc::fstatvfs(folder.as_raw_fd(), &raw mut found) == 0).then_some(found)
-    }?;
-    Some((found.f_bavail.saturating_mul(found.f_frsize), found.f_blocks.saturating_mul(found.f_frsize)))
+    disk_space_of(&fs::File::open(folder).ok()?).ok()
+}
+
+/// Like [`disk_space`], for an open file or folder.
+pub(super) fn disk_space_of(file: &fs::File) -> io::Result<(u64, u64)> {
+    let found = rustix::fs::fstatvfs(file)?;
+    Ok((found.f_bavail.saturating_mul(found.f_frsize), found.f_blocks.saturating_mul(found.f_frsize)))
 }
 
 /// The resident memory of this process and its memory limit, both in bytes.
@@ -112,6 +108,7 @@ pub fn kernel_release() -> Option<String> {
     uname(|names| &names.release)
 }
 
+/// rustix assumes that this call cannot fail, but a seccomp filter can reject it.
 fn uname(field: fn(&libc::utsname) -> &[libc::c_char]) -> Option<String> {
     // SAFETY: an all-zero struct is valid, and the call writes at most its size.
     let names = unsafe {
@@ -129,8 +126,7 @@ pub fn has_ipv6() -> bool {
 /// The number of cores of the machine, including those that this process may not use. If /sys and /proc are hidden,
 /// the C library counts only the usable ones.
 pub fn cores_online() -> usize {
-    // SAFETY: `sysconf` takes no pointers.
-    usize::try_from(unsafe { libc::sysconf(libc::_SC_NPROCESSORS_ONLN) }).unwrap_or(0)
+    memory::sysconf(libc::_SC_NPROCESSORS_ONLN).map_or(0, |cores| cores as usize)
 }
 
 /// Whether this process is known to run outside a container, which means in the kernel's first PID namespace.
@@ -148,8 +144,7 @@ pub fn user() -> (Option<String>, Option<String>, Option<String>) {
 
 /// The user's name from /etc/passwd. This is the fallback if neither `USER` nor `LOGNAME` is set.
 fn user_name() -> Option<String> {
-    // SAFETY: the call takes no pointers and cannot fail.
-    let own = unsafe { libc::getuid() }.to_string();
+    let own = rustix::process::getuid().as_raw().to_string();
     let users = fs::read_to_string("/etc/passwd").ok()?;
     let line = users.lines().find(|line| line.split(':').nth(2) == Some(&own))?;
     line.split(':').next().map(str::to_owned)

@@ -9,15 +9,16 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::ffi::CString;
 use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV6, ToSocketAddrs};
+use std::os::unix::net::UnixDatagram;
 use std::rc::Rc;
 use std::sync::{Mutex, PoisonError};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use rustix::net::netdevice::name_to_index;
 use zoo_core::time::Instant;
 
 use crate::rt::executor::{spawn_local, timeout};
@@ -198,11 +199,8 @@ pub fn lookup_blocking(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
 /// Builds an IPv6 address from its zone, which is the name or number of an interface. Java accepts a name with any
 /// address, as in `::1%lo`, but getaddrinfo accepts it only with a link-local one. Linux ignores the zone of the others.
 fn with_zone(ip: Ipv6Addr, zone: &str, port: u16) -> io::Result<SocketAddr> {
-    let by_name = || {
-        let name = CString::new(zone).ok()?;
-        // SAFETY: `name` ends with a zero byte and lives until the call returns.
-        Some(unsafe { libc::if_nametoindex(name.as_ptr()) }).filter(|index| *index != 0)
-    };
+    // Any socket can look up an interface.
+    let by_name = || name_to_index(UnixDatagram::unbound().ok()?, zone).ok();
     let Some(index) = zone.parse().ok().or_else(by_name) else {
         return Err(io::Error::new(io::ErrorKind::NotFound, format!("this machine has no interface \"{zone}\"")));
     };

@@ -1,12 +1,13 @@
 //! An anonymous temporary file for data that is read once. It disappears when closed.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::thread;
 use std::time::Instant;
+
+use crate::rt::process::disk_space_of;
 
 /// A write fails if the file system's free space is less than this many bytes plus twice the size of the scratch file.
 const FREE_BYTES_MIN: u64 = 2 << 30;
@@ -26,18 +27,16 @@ pub struct Scratch {
 }
 
 impl Scratch {
-    /// Creates an empty file on the file system of `folder`. Fails if that file system does not support O_TMPFILE.
+    /// Creates an empty file on the file system of `folder`.
     pub fn new(folder: &Path) -> io::Result<Self> {
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).mode(0o600).custom_flags(libc::O_TMPFILE);
-        Ok(Self { file: options.open(folder)?, written: 0, read: 0 })
+        Ok(Self { file: tempfile::tempfile_in(folder)?, written: 0, read: 0 })
     }
 
     /// Appends all of `bytes`, or nothing if an error occurs. Low free space on the file system counts as an error.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         let end = self.written + bytes.len() as u64;
         let is_look_due = self.written == 0 || self.written / LOOK_EVERY != end / LOOK_EVERY;
-        if is_look_due && free_bytes(&self.file)? < FREE_BYTES_MIN + 2 * end {
+        if is_look_due && disk_space_of(&self.file)?.0 < FREE_BYTES_MIN + 2 * end {
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.file.write_all_at(bytes, self.written)?;
@@ -59,20 +58,6 @@ impl Scratch {
         self.read += bytes.len() as u64;
         Ok(bytes)
     }
-}
-
-/// Bytes that an ordinary user may still write to this file's file system.
-fn free_bytes(file: &File) -> io::Result<u64> {
-    // SAFETY: all zeros is a valid value for a `statvfs` struct. `fstatvfs` writes only within that struct, and the
-    // descriptor is open.
-    let room = unsafe {
-        let mut room: libc::statvfs = std::mem::zeroed();
-        if libc::fstatvfs(file.as_raw_fd(), &raw mut room) != 0 {
-            return Err(io::Error::last_os_error());
-        }
-        room
-    };
-    Ok(room.f_bavail.saturating_mul(room.f_frsize))
 }
 
 #[cfg(test)]

@@ -10,6 +10,9 @@ use std::io;
 use std::sync::OnceLock;
 
 use libc::c_long;
+use rustix::io::retry_on_intr;
+use rustix::process::{Pid, WaitOptions, waitpid};
+use rustix::thread::{SecureComputingMode, secure_computing_mode, set_no_new_privs};
 
 /// An optimization that needs system calls which the server does not use otherwise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,8 +67,7 @@ fn find_fatal() -> Vec<Feature> {
 }
 
 fn is_filtered() -> bool {
-    // SAFETY: the call takes only integers.
-    unsafe { libc::prctl(libc::PR_GET_SECCOMP, 0, 0, 0, 0) != 0 }
+    secure_computing_mode() != Ok(SecureComputingMode::Disabled)
 }
 
 /// Makes the system calls of `features` in a child process. Returns false if the child was killed or did not start.
@@ -88,14 +90,9 @@ fn child_survives(features: &[Feature]) -> bool {
         child
     };
     let Ok(child @ 1..) = libc::pid_t::try_from(child) else { return false };
-    let mut status = 0;
-    // SAFETY: the call writes one int through a pointer that is valid for the call.
-    while unsafe { libc::waitpid(child, &raw mut status, libc::__WALL) } < 0 {
-        if io::Error::last_os_error().kind() != io::ErrorKind::Interrupted {
-            return false;
-        }
-    }
-    status == 0
+    let any_kind = WaitOptions::from_bits_retain(libc::__WALL.cast_unsigned());
+    let ended = retry_on_intr(|| waitpid(Pid::from_raw(child), any_kind));
+    matches!(ended, Ok(Some((_, status))) if status.exit_status() == Some(0))
 }
 
 /// The id of this CPU architecture, from linux/audit.h. The seccomp filter uses it to check that a system call was made
@@ -136,14 +133,12 @@ pub(super) fn install(call: c_long, command: Option<u32>, action: u32) -> io::Re
     program.push(instruction(libc::BPF_RET | libc::BPF_K, 0, action));
     program.push(instruction(libc::BPF_RET | libc::BPF_K, 0, libc::SECCOMP_RET_ALLOW));
     let program = libc::sock_fprog { len: program.len() as u16, filter: program.as_mut_ptr() };
+    // An unprivileged thread may install a filter only after it sets NO_NEW_PRIVS. That flag stops `exec` from
+    // granting privileges. It does no harm, because no thread here needs to gain privileges.
+    set_no_new_privs(true)?;
     // SAFETY: the calls take only integers and the filter program, which outlives them and is only read.
-    unsafe {
-        // An unprivileged thread may install a filter only after it sets NO_NEW_PRIVS. That flag stops `exec` from
-        // granting privileges. It does no harm, because no thread here needs to gain privileges.
-        if libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0 {
-            return Err(io::Error::last_os_error());
-        }
-        let result = if is_filtered() {
+    let result = unsafe {
+        if is_filtered() {
             // systemd's `@system-service` forbids seccomp(2), but allows this older call.
             libc::prctl(libc::PR_SET_SECCOMP, c_long::from(libc::SECCOMP_MODE_FILTER), &raw const program).into()
         } else {
@@ -151,12 +146,9 @@ pub(super) fn install(call: c_long, command: Option<u32>, action: u32) -> io::Re
             // thread with a seccomp filter as a sandbox, and turns on costly Spectre mitigations.
             let flags = libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
             libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &raw const program)
-        };
-        if result != 0 {
-            return Err(io::Error::last_os_error());
         }
-    }
-    Ok(())
+    };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Delivers SIGTERM, SIGINT and SIGHUP to a callback on a plain thread.
 
 use std::io;
-use std::mem::MaybeUninit;
+use std::mem;
 use std::ptr;
 use std::thread;
 
@@ -54,13 +54,12 @@ pub fn watch(mut react: impl FnMut(Signal) + Send + 'static) -> io::Result<Watch
 
 /// Whether this process ignores a signal.
 fn is_ignored(signal: i32) -> io::Result<bool> {
-    let mut action = MaybeUninit::<libc::sigaction>::uninit();
-    // SAFETY: no new action is passed, and `action` has space for the current one.
-    if unsafe { libc::sigaction(signal, ptr::null(), action.as_mut_ptr()) } != 0 {
-        return Err(io::Error::last_os_error());
-    }
-    // SAFETY: the call succeeded, so it has initialized `action`.
-    Ok(unsafe { action.assume_init() }.sa_sigaction == libc::SIG_IGN)
+    // SAFETY: an all-zero struct is valid. No new action is passed, and `action` has space for the current one.
+    let action = unsafe {
+        let mut action: libc::sigaction = mem::zeroed();
+        (libc::sigaction(signal, ptr::null(), &raw mut action) == 0).then_some(action)
+    };
+    Ok(action.ok_or_else(io::Error::last_os_error)?.sa_sigaction == libc::SIG_IGN)
 }
 
 #[cfg(test)]

@@ -101,12 +101,8 @@ impl Stream {
 
     /// The number of bytes in the socket's receive buffer.
     pub fn unread(&self) -> usize {
-        let mut len: libc::c_int = 0;
-        // SAFETY: the descriptor is open as long as `self` lives. FIONREAD writes one int through a pointer that is
-        // valid for the call.
-        let failed = unsafe { libc::ioctl(self.fd().as_raw_fd(), libc::FIONREAD, &raw mut len) } != 0;
         // FIONREAD does not fail on a working socket.
-        if failed { 0 } else { usize::try_from(len).unwrap_or(0) }
+        rustix::io::ioctl_fionread(self.fd()).map_or(0, |len| len as usize)
     }
 
     /// Waits for data and appends up to [`READ_MAX`] bytes to `out`. Returns their number, or 0 at the end of the

@@ -1,24 +1,21 @@
 //! A temporary directory, for the data of embedded servers.
 
-use std::fs::{self, DirBuilder};
-use std::os::unix::fs::DirBuilderExt;
+use std::fs::{self, Permissions};
+use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::{env, io};
-
-use crate::rt::process;
 
 /// A directory that is removed with its contents when this value is dropped.
 #[derive(Debug)]
 pub struct TempDir(PathBuf);
 
 impl TempDir {
-    /// Creates an empty directory in [`env::temp_dir`]. Only this user can read the new directory.
+    /// Creates an empty directory in [`std::env::temp_dir`]. Only this user can read the new directory.
     pub fn new() -> io::Result<Self> {
-        let path = env::temp_dir().join(format!("zoo-server-{:016x}", process::random()));
-        match DirBuilder::new().mode(0o700).create(&path) {
-            Ok(()) => Ok(Self(path)),
-            Err(error) => Err(io::Error::new(error.kind(), format!("{}: {error}", path.display()))),
-        }
+        let created =
+            tempfile::Builder::new().prefix("zoo-server-").permissions(Permissions::from_mode(0o700)).tempdir()?;
+        // tempfile would not report a failed removal.
+        Ok(Self(created.keep()))
     }
 
     /// The directory's path.

@@ -5,7 +5,7 @@
 //! the data. To release the version early, the server serializes the snapshot at full speed and writes the unsent part
 //! to the file.
 //!
-//! A fast learner never needs the file. If the file system lacks anonymous files or free space, the server serializes
+//! A fast learner never needs the file. If the file system lacks free space, the server serializes
 //! at the learner's pace instead.
 
 use std::io;

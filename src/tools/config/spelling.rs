@@ -24,53 +24,17 @@ pub(super) fn nearest(key: &str) -> Option<String> {
 }
 
 fn nearest_of<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    let key: Vec<char> = key.to_lowercase().chars().collect();
+    let key = key.to_lowercase();
+    let letters = key.chars().count();
     // Allow one mistake, plus one for every eight letters. Allow none in keys of fewer than four letters.
-    let mistakes_max = if key.len() < 4 { 0 } else { 1 + key.len() / 8 };
-    let distance = |known: &str| distance(&key, &known.to_lowercase().chars().collect::<Vec<_>>());
-    let (mistakes, known) = known.map(|known| (distance(known), known)).min()?;
+    let mistakes_max = if letters < 4 { 0 } else { 1 + letters / 8 };
+    let (mistakes, known) = known.map(|known| (strsim::osa_distance(&key, &known.to_lowercase()), known)).min()?;
     (mistakes <= mistakes_max).then_some(known)
-}
-
-/// Edit distance with insertions, deletions, substitutions and adjacent swaps (optimal string alignment).
-fn distance(one: &[char], other: &[char]) -> usize {
-    let mut before_last = vec![0; other.len() + 1];
-    let mut last: Vec<usize> = (0..=other.len()).collect();
-    for (row, letter) in one.iter().enumerate() {
-        let mut current = vec![row + 1];
-        for (column, wanted) in other.iter().enumerate() {
-            let replaced = last[column] + usize::from(letter != wanted);
-            let mut least = replaced.min(last[column + 1] + 1).min(current[column] + 1);
-            if row > 0 && column > 0 && one[row - 1] == *wanted && other[column - 1] == *letter {
-                least = least.min(before_last[column - 1] + 1);
-            }
-            current.push(least);
-        }
-        before_last = std::mem::replace(&mut last, current);
-    }
-    last[other.len()]
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn distances() {
-        let distance =
-            |one: &str, other: &str| distance(&one.chars().collect::<Vec<_>>(), &other.chars().collect::<Vec<_>>());
-        for (one, other, mistakes) in [
-            ("", "", 0),
-            ("abc", "abc", 0),
-            ("abc", "acb", 1),
-            ("abc", "abd", 1),
-            ("abc", "bc", 1),
-            ("", "ab", 2),
-            ("kitten", "sitting", 3),
-        ] {
-            assert_eq!((distance(one, other), distance(other, one)), (mistakes, mistakes), "{one} {other}");
-        }
-    }
 
     #[test]
     fn typos_map_to_the_intended_key() {

@@ -2,16 +2,18 @@
 
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use rustix::fs::{Advice, FallocateFlags, IFlags, fadvise, fallocate, ioctl_getflags, ioctl_setflags};
+use rustix::io::{Errno, retry_on_intr};
 use thiserror::Error;
 use zoo_core::storage::disk::{DiskError, FileStat};
 
 use super::disk_error;
 use crate::rt::backend::{BackendError, Choice};
+use crate::rt::process::disk_space_of;
 
 /// The folder's lock file. It contains the owner's process id.
 pub const LOCK_FILE: &str = ".zoo-server.lock";
@@ -261,61 +263,34 @@ pub(super) fn is_same(one: &Path, other: &Path) -> bool {
 pub(super) fn drop_cache(file: &File) -> io::Result<()> {
     // A killed server may have left valid data that is not synced yet. Sync it before dropping the cache.
     file.sync_data()?;
-    // SAFETY: the call takes no pointer, and the descriptor is open.
-    unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
+    let _ = fadvise(file, 0, None, Advice::DontNeed);
     Ok(())
 }
 
 /// Disables copy-on-write for a new file on btrfs. Otherwise overwriting reserved blocks can fail for lack of space.
 /// Other file systems write in place anyway and reject the flag.
 pub(super) fn write_in_place(file: &File) {
-    /// `FS_NOCOW_FL` of linux/fs.h (`chattr +C`).
-    const NOCOW: libc::c_int = 0x0080_0000;
-    let mut flags: libc::c_int = 0;
-    // SAFETY: the descriptor is open. The kernel reads or writes only one int through the pointer, and the pointer is
-    // valid during each call.
-    unsafe {
-        if libc::ioctl(file.as_raw_fd(), libc::FS_IOC_GETFLAGS, &raw mut flags) == 0 {
-            flags |= NOCOW;
-            libc::ioctl(file.as_raw_fd(), libc::FS_IOC_SETFLAGS, &raw const flags);
-        }
-    }
+    let _ = ioctl_getflags(file).and_then(|flags| ioctl_setflags(file, flags | IFlags::NOCOW));
 }
 
 /// Bytes available to unprivileged users on the folder's file system; `u64::MAX` if unknown.
 pub(super) fn free_bytes(folder: &File) -> u64 {
-    // SAFETY: all zeros is a valid `statvfs`. `fstatvfs` writes only within that struct, and the descriptor of `folder`
-    // is open.
-    unsafe {
-        let mut found: libc::statvfs = std::mem::zeroed();
-        if libc::fstatvfs(folder.as_raw_fd(), &raw mut found) != 0 {
-            return u64::MAX;
-        }
-        found.f_bavail.saturating_mul(found.f_frsize)
-    }
+    disk_space_of(folder).map_or(u64::MAX, |(free, _)| free)
 }
 
 /// Reserves `len` bytes that read as zeros.
 pub(super) fn reserve(file: &File, len: u64) -> io::Result<()> {
-    let Ok(length) = libc::off_t::try_from(len) else {
-        return Err(io::Error::from_raw_os_error(libc::EFBIG));
-    };
+    if libc::off_t::try_from(len).is_err() {
+        return Err(Errno::FBIG.into());
+    }
     if len == 0 {
         return Ok(());
     }
-    loop {
-        // SAFETY: `fallocate` takes no pointer, and the file descriptor is open.
-        if unsafe { libc::fallocate(file.as_raw_fd(), 0, 0, length) } == 0 {
-            return Ok(());
-        }
-        let error = io::Error::last_os_error();
-        match error.raw_os_error() {
-            Some(libc::EINTR) => {}
-            // This file system cannot preallocate, so only set the file's length. That reserves no space, so a later
-            // write may fail if the disk is full.
-            Some(libc::EOPNOTSUPP | libc::ENOSYS) => return file.set_len(len),
-            _ => return Err(error),
-        }
+    match retry_on_intr(|| fallocate(file, FallocateFlags::empty(), 0, len)) {
+        // This file system cannot preallocate, so only set the file's length. That reserves no space, so a later
+        // write may fail if the disk is full.
+        Err(Errno::OPNOTSUPP | Errno::NOSYS) => file.set_len(len),
+        result => Ok(result?),
     }
 }
 

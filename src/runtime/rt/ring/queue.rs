@@ -1,12 +1,14 @@
 //! Runs disk operations in the background: in an io_uring, or on helper threads.
 
 use std::io;
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use io_uring::{IoUring, opcode, squeue, types};
+use rustix::event::{PollFd, PollFlags, Timespec};
+use rustix::io::Errno;
 use zoo_core::storage::disk::UNDER_WAY_MAX;
 
 use super::call::Call;
@@ -103,7 +105,7 @@ impl Queue {
                 uring.enter(1)
             }
             // Wait with ppoll, because io_uring's own wait does not accept a timeout before Linux 5.11.
-            Self::Uring(uring) => poll(bell, Some(uring.ring.as_raw_fd()), limit),
+            Self::Uring(uring) => poll(bell, Some(uring.ring.as_fd()), limit),
             Self::Threads(_) => poll(bell, None, limit),
         };
         bell.disarm();
@@ -112,19 +114,15 @@ impl Queue {
 }
 
 /// Waits until the bell's eventfd or `other` is readable.
-fn poll(bell: &Bell, other: Option<RawFd>, limit: Option<Duration>) -> io::Result<()> {
-    // ppoll ignores a negative descriptor.
-    let mut awaited =
-        [bell.event_fd(), other.unwrap_or(-1)].map(|fd| libc::pollfd { fd, events: libc::POLLIN, revents: 0 });
-    let limit = limit
-        .map(|limit| libc::timespec { tv_sec: limit.as_secs().cast_signed(), tv_nsec: limit.subsec_nanos().into() });
-    let limit = limit.as_ref().map_or(std::ptr::null(), std::ptr::from_ref);
-    // SAFETY: the descriptors are open, the array and the timeout outlive the call, and no signal mask is passed.
-    if unsafe { libc::ppoll(awaited.as_mut_ptr(), awaited.len() as libc::nfds_t, limit, std::ptr::null()) } < 0 {
-        let error = io::Error::last_os_error();
-        return if error.kind() == io::ErrorKind::Interrupted { Ok(()) } else { Err(error) };
-    }
-    if awaited[0].revents != 0 {
+fn poll(bell: &Bell, other: Option<BorrowedFd<'_>>, limit: Option<Duration>) -> io::Result<()> {
+    let both = [bell.event_fd(), other.unwrap_or_else(|| bell.event_fd())];
+    let mut awaited = both.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN));
+    let limit = limit.and_then(|limit| Timespec::try_from(limit).ok());
+    match rustix::event::poll(&mut awaited[..=usize::from(other.is_some())], limit.as_ref()) {
+        Err(Errno::INTR) => return Ok(()),
+        result => result?,
+    };
+    if !awaited[0].revents().is_empty() {
         // Reset the bell's eventfd, or the next sleep would end at once. The wake-up is not lost: it stays in the
         // bell's state bits.
         bell.silence();
@@ -153,7 +151,7 @@ impl Uring {
     /// is already queued.
     fn poll_bell(&mut self, bell: &Bell) {
         if !self.bell_polled {
-            let poll = opcode::PollAdd::new(types::Fd(bell.event_fd()), libc::POLLIN as u32).build();
+            let poll = opcode::PollAdd::new(types::Fd(bell.event_fd().as_raw_fd()), libc::POLLIN as u32).build();
             // SAFETY: a poll entry contains no pointers.
             unsafe { self.push(&poll.user_data(BELL_DATA)) };
             self.bell_polled = true;

@@ -172,7 +172,6 @@ impl std::fmt::Display for Lost {
     }
 }
 
-#[derive(Debug)]
 pub(super) struct Worker {
     /// When the run began.
     base: Instant,
