@@ -22,6 +22,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use criterion::{BenchmarkId, Criterion, Throughput};
+use zoo_core::random::Random;
 use zoo_core::storage::image::ImageSource;
 use zoo_core::storage::snapshot::{SNAPSHOT_SLICE_LEN, SnapshotSource};
 use zoo_core::tree::map::{Entry, Heap, Map, Pin, hash_str};
@@ -190,12 +191,9 @@ fn path(n: usize) -> String {
 /// hits the cache. This resembles requests that were just read from a socket.
 fn shuffled(range: std::ops::Range<usize>, seed: u64) -> Vec<Box<str>> {
     let mut order: Vec<usize> = range.collect();
-    let mut random = seed | 1;
+    let mut random = Random::xorshift(seed | 1);
     for index in (1..order.len()).rev() {
-        random ^= random << 13;
-        random ^= random >> 7;
-        random ^= random << 17;
-        order.swap(index, random as usize % (index + 1));
+        order.swap(index, random.index(index + 1));
     }
     order.into_iter().map(|n| path(n).into_boxed_str()).collect()
 }

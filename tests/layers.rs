@@ -10,6 +10,7 @@ const CRATES: [&str; 3] = ["core", "runtime", "tools"];
 /// Each top-level module and its layer. Keep `src/guide/architecture.md` in sync with this list.
 const LAYERS: &[(&str, u8)] = &[
     ("ids", 0),
+    ("random", 0),
     ("time", 0),
     ("wire", 1),
     ("tree", 2),

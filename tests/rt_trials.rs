@@ -24,6 +24,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use skip::skip;
+use zoo_core::random::Random;
 use zoo_runtime::rt::backend::{Backend, Choice};
 use zoo_runtime::rt::executor::{self, JoinHandle, Options};
 use zoo_runtime::rt::inbox::{self, Receiver, Sender};
@@ -98,19 +99,6 @@ impl Drop for Load {
         for thread in self.1.drain(..) {
             thread.join().expect("no load thread panics");
         }
-    }
-}
-
-/// A small random generator, so that a seed identifies a run.
-#[derive(Clone)]
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0 % bound
     }
 }
 
@@ -221,7 +209,7 @@ fn lost_wake_up(title: &str, with_load: bool, with_sockets: bool, length: Durati
     let progress = Arc::clone(&stages[0].1);
     let stopped = Arc::clone(&stop);
     let thread = thread::spawn(move || {
-        let mut random = Random(0x5EED_0001);
+        let mut random = Random::xorshift(0x5EED_0001);
         let mut batch = Vec::new();
         let (mut sent, mut received) = (0_u64, 0_u64);
         let mut last = Instant::now();
@@ -248,7 +236,7 @@ fn lost_wake_up(title: &str, with_load: bool, with_sockets: bool, length: Durati
             thread::spawn(move || {
                 let mut stream = TcpStream::connect(addrs[number % 2]).expect("connects");
                 stream.set_nodelay(true).expect("set");
-                let mut random = Random(0x5EED_0100 + number as u64);
+                let mut random = Random::xorshift(0x5EED_0100 + number as u64);
                 let mut last = Instant::now();
                 while !stopped.load(Ordering::Relaxed) {
                     let bytes = vec![number as u8; 1 + random.below(3000) as usize];
@@ -430,7 +418,7 @@ fn thousands_of_connections_arrive_unevenly_and_idle_cheaply() {
     let connecting = started.elapsed();
 
     // Send 95 % of the messages on 5 % of the connections, in waves.
-    let mut random = Random(0x5EED_0002);
+    let mut random = Random::xorshift(0x5EED_0002);
     let started = Instant::now();
     let mut messages = 0_u64;
     let mut longest = Duration::ZERO;
@@ -585,7 +573,7 @@ fn churn_leaks_neither_descriptors_nor_memory() {
     let listener = listen();
     let addr = listener.local_addr();
     let (stop, executors) = start_shards(listener, &bare());
-    let mut random = Random(0x5EED_0003);
+    let mut random = Random::xorshift(0x5EED_0003);
     let mut connections = 0_u64;
     let mut churn = |length: Duration| {
         let started = Instant::now();

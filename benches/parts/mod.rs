@@ -29,22 +29,6 @@ pub fn path(n: usize) -> String {
     format!("/services/app-{:04}/node-{n:010}", n / FAN_OUT)
 }
 
-/// A generator of pseudo-random numbers. The same seed always gives the same sequence.
-pub struct Numbers(u64);
-
-impl Numbers {
-    pub fn new(seed: u64) -> Self {
-        Self(seed | 1)
-    }
-
-    pub fn below(&mut self, bound: usize) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        (self.0 % bound as u64) as usize
-    }
-}
-
 /// Generates the transactions that create `znodes` znodes, each with [`DATA_LEN`] bytes of data. Also generates the
 /// transactions that create their ancestors. Passes all transactions to `each` in zxid order.
 pub fn creations(znodes: usize, mut each: impl FnMut(&TxnHeader, &Txn<'_>)) {

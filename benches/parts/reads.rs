@@ -4,6 +4,7 @@
 use zoo_core::ids::{SessionId, Zxid};
 use zoo_core::pipeline::auth;
 use zoo_core::pipeline::read::{Asker, answer};
+use zoo_core::random::Random;
 use zoo_core::tree::Version;
 use zoo_core::watch::{Tables, WatchKind, WatchTable, Watcher};
 use zoo_core::wire::error_code::ErrorCode;
@@ -13,7 +14,7 @@ use zoo_core::wire::op::OpCode;
 use zoo_core::wire::request::PathWatchRequest;
 use zoo_core::wire::watch_event::{EventType, put_event_frame};
 
-use super::{Numbers, path, tree_of};
+use super::{path, tree_of};
 
 /// A shard sends a connection's responses once it has produced this many bytes of them.
 const OUT_LEN: usize = 64 << 10;
@@ -33,10 +34,10 @@ impl Reads {
     /// Prepares `count` different requests, which are repeated in a cycle.
     pub fn new(op: OpCode, znodes: usize, count: usize) -> Self {
         let (mut tree, _) = tree_of(znodes);
-        let mut numbers = Numbers::new(5);
+        let mut random = Random::xorshift(5);
         let mut frames = Vec::new();
         for xid in 1..=count {
-            put_request(&mut frames, Xid(xid as i32), op, &path(numbers.below(znodes)));
+            put_request(&mut frames, Xid(xid as i32), op, &path(random.index(znodes)));
         }
         let (watches, options) = (WatchTable::new(3), auth::Options::default());
         // The tree can be dropped here, because the version keeps the tree's nodes alive.

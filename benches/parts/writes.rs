@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use zoo_core::ids::{ServerId, SessionId};
 use zoo_core::pipeline::{self, Pipeline};
+use zoo_core::random::Random;
 use zoo_core::replica::Replica;
 use zoo_core::replica::batch::ReplyKind;
 use zoo_core::replica::event::{Action, Event, Now, Options};
@@ -20,7 +21,7 @@ use zoo_core::wire::op::OpCode;
 use zoo_core::wire::request::SetDataRequest;
 
 use super::discard::Discard;
-use super::{DATA_LEN, Numbers, WALL, path, tree_of};
+use super::{DATA_LEN, WALL, path, tree_of};
 
 const CONNECTION: ConnectionId = ConnectionId { shard: 0, slot: 0, generation: 1 };
 
@@ -31,7 +32,7 @@ pub struct Writes {
     disk: Discard,
     session: SessionId,
     znodes: usize,
-    numbers: Numbers,
+    random: Random,
     xid: i32,
     answered: usize,
 }
@@ -60,7 +61,7 @@ impl Writes {
             disk,
             session: SessionId::NONE,
             znodes,
-            numbers: Numbers::new(9),
+            random: Random::xorshift(9),
             xid: 0,
             answered: 0,
         };
@@ -77,7 +78,7 @@ impl Writes {
         let mut frames = Vec::new();
         for _ in 0..count {
             self.xid += 1;
-            let (xid, path) = (Xid(self.xid), path(self.numbers.below(self.znodes)));
+            let (xid, path) = (Xid(self.xid), path(self.random.index(self.znodes)));
             put_frame(&mut frames, |out| {
                 RequestHeader { xid, op: OpCode::SET_DATA }.encode(out);
                 SetDataRequest { path: path.as_str().into(), data: Some(&data), version: -1 }.encode(out);

@@ -10,6 +10,7 @@ pub mod ids;
 pub mod latency;
 pub mod pipeline;
 pub mod quorum;
+pub mod random;
 pub mod replica;
 pub mod session;
 pub mod storage;

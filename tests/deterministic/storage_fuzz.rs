@@ -15,6 +15,7 @@ mod files;
 mod targets;
 
 use zoo_core::ids::Zxid;
+use zoo_core::random::{Random, spread};
 use zoo_core::storage::disk::{BLOCK_LEN, BlockBuf};
 use zoo_core::storage::dump;
 use zoo_core::storage::log::format::{frame_field, segment_field};
@@ -25,17 +26,6 @@ use zoo_core::time::WallTime;
 
 /// The number of mutated inputs. A debug build runs fewer, because unoptimized checksums are slow.
 const EXECUTIONS: u64 = if cfg!(debug_assertions) { 4_000 } else { 100_000 };
-
-struct Random(u64);
-
-impl Random {
-    fn draw(&mut self, bound: usize) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        (self.0 >> 11) as usize % bound.max(1)
-    }
-}
 
 /// Small but complete inputs: a segment with two frames, and a snapshot with sessions, ACLs and znodes.
 fn seeds() -> Vec<Vec<u8>> {
@@ -73,36 +63,36 @@ fn seeds() -> Vec<Vec<u8>> {
 }
 
 fn mutate(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], random: &mut Random) {
-    for _ in 0..1 + random.draw(4) {
+    for _ in 0..1 + random.index(4) {
         let len = bytes.len();
         // Prefer offsets near the start of a block, because most fields are stored there.
-        let at = match random.draw(3) {
-            0 => random.draw(len),
-            _ => (random.draw(len / BLOCK_LEN + 1) * BLOCK_LEN + random.draw(120)).min(len.saturating_sub(1)),
+        let at = match random.index(3) {
+            0 => random.index(len),
+            _ => (random.index(len / BLOCK_LEN + 1) * BLOCK_LEN + random.index(120)).min(len.saturating_sub(1)),
         };
         if bytes.is_empty() {
             return;
         }
-        match random.draw(8) {
-            0 => bytes[at] ^= 1 << random.draw(8),
-            1 => bytes[at] = random.draw(256) as u8,
+        match random.index(8) {
+            0 => bytes[at] ^= 1 << random.index(8),
+            1 => bytes[at] = random.index(256) as u8,
             2 => {
-                let number = [0, 1, u32::MAX, i32::MAX as u32, 1 << 31, random.draw(5000) as u32][random.draw(6)];
+                let number = [0, 1, u32::MAX, i32::MAX as u32, 1 << 31, random.index(5000) as u32][random.index(6)];
                 let end = (at + 4).min(len);
                 bytes[at..end].copy_from_slice(&number.to_be_bytes()[..end - at]);
             }
             3 => bytes.truncate(at),
             4 => {
-                let end = (at + random.draw(BLOCK_LEN)).min(len);
+                let end = (at + random.index(BLOCK_LEN)).min(len);
                 bytes[at..end].fill(0);
             }
             5 => {
-                let from = random.draw(len);
-                let count = random.draw(BLOCK_LEN).min(len - from.max(at));
+                let from = random.index(len);
+                let count = random.index(BLOCK_LEN).min(len - from.max(at));
                 bytes.copy_within(from..from + count, at);
             }
             6 => {
-                let donor = &seeds[random.draw(seeds.len())];
+                let donor = &seeds[random.index(seeds.len())];
                 let block = at / BLOCK_LEN * BLOCK_LEN;
                 let count = BLOCK_LEN.min(len - block).min(donor.len().saturating_sub(block));
                 if count > 0 {
@@ -110,8 +100,8 @@ fn mutate(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], random: &mut Random) {
                 }
             }
             _ => {
-                let extra = random.draw(600);
-                bytes.extend(std::iter::repeat_n(random.draw(256) as u8, extra));
+                let extra = random.index(600);
+                bytes.extend(std::iter::repeat_n(random.index(256) as u8, extra));
             }
         }
     }
@@ -141,11 +131,11 @@ fn mend(bytes: &mut [u8]) {
 }
 
 fn mutant(seed: u64, seeds: &[Vec<u8>]) -> Vec<u8> {
-    let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
-    random.draw(2);
-    let mut bytes = seeds[random.draw(seeds.len())].clone();
+    let mut random = Random::xorshift(spread(seed)).without_low_bits(11);
+    random.index(2);
+    let mut bytes = seeds[random.index(seeds.len())].clone();
     mutate(&mut bytes, seeds, &mut random);
-    if random.draw(2) == 0 {
+    if random.index(2) == 0 {
         mend(&mut bytes);
     }
     bytes
@@ -187,10 +177,10 @@ fn the_targets_of_guided_fuzzing_run() {
         for (name, mut seed) in seeds {
             let seen = target(&seed);
             assert!(seen > 1 || !name.starts_with("folder"), "{name}: an intact folder yields data");
-            let mut random = Random(0x5eed);
+            let mut random = Random::xorshift(0x5eed).without_low_bits(11);
             for _ in 0..20 {
-                let at = random.draw(seed.len());
-                seed[at] ^= 1 << random.draw(8);
+                let at = random.index(seed.len());
+                seed[at] ^= 1 << random.index(8);
                 target(&seed);
             }
         }

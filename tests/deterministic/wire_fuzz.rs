@@ -15,19 +15,9 @@ mod clients;
 mod requests;
 
 use clients::{Tally, run};
+use zoo_core::random::{Random, spread};
 
 const EXECUTIONS: u64 = if cfg!(debug_assertions) { 5_000 } else { 60_000 };
-
-struct Random(u64);
-
-impl Random {
-    fn draw(&mut self, bound: usize) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        (self.0 >> 11) as usize % bound.max(1)
-    }
-}
 
 /// The offset of each step of a script, followed by the script's end.
 fn steps(script: &[u8]) -> Vec<usize> {
@@ -45,16 +35,16 @@ fn steps(script: &[u8]) -> Vec<usize> {
 }
 
 fn mutate(script: &mut Vec<u8>, seeds: &[(String, Vec<u8>)], random: &mut Random) {
-    for _ in 0..1 + random.draw(5) {
+    for _ in 0..1 + random.index(5) {
         let starts = steps(script);
-        let cut = starts[random.draw(starts.len())];
-        match random.draw(8) {
+        let cut = starts[random.index(starts.len())];
+        match random.index(8) {
             // Insert up to three consecutive steps from a random seed script.
             0 | 1 => {
-                let donor = &seeds[random.draw(seeds.len())].1;
+                let donor = &seeds[random.index(seeds.len())].1;
                 let donor_starts = steps(donor);
-                let from = random.draw(donor_starts.len());
-                let to = (from + 1 + random.draw(3)).min(donor_starts.len() - 1);
+                let from = random.index(donor_starts.len());
+                let to = (from + 1 + random.index(3)).min(donor_starts.len() - 1);
                 let taken = donor[donor_starts[from]..donor_starts[to.max(from)]].to_vec();
                 script.splice(cut..cut, taken);
             }
@@ -66,36 +56,36 @@ fn mutate(script: &mut Vec<u8>, seeds: &[(String, Vec<u8>)], random: &mut Random
             }
             // Change the connection or the options.
             3 => {
-                let at = if random.draw(4) == 0 { 0 } else { cut.min(script.len() - 1) };
-                script[at] ^= 1 << random.draw(if at == 0 { 5 } else { 2 });
+                let at = if random.index(4) == 0 { 0 } else { cut.min(script.len() - 1) };
+                script[at] ^= 1 << random.index(if at == 0 { 5 } else { 2 });
             }
             // Change a number or a length.
             4 => {
-                let at = random.draw(script.len());
-                let number = [0, 1, -1, i32::MAX, i32::MIN, random.draw(120) as i32 - 12][random.draw(6)];
+                let at = random.index(script.len());
+                let number = [0, 1, -1, i32::MAX, i32::MIN, random.index(120) as i32 - 12][random.index(6)];
                 let end = (at + 4).min(script.len());
                 script[at..end].copy_from_slice(&number.to_be_bytes()[..end - at]);
             }
             // Change an opcode.
             5 => {
                 if let Some(op) = script.get_mut(cut + 7..cut + 11) {
-                    let number = [1, 2, 4, 5, 7, 9, 14, 15, 19, 21, 22, 101, 105, 106, -11][random.draw(15)];
+                    let number = [1, 2, 4, 5, 7, 9, 14, 15, 19, 21, 22, 101, 105, 106, -11][random.index(15)];
                     op.copy_from_slice(&i32::to_be_bytes(number));
                 }
             }
             _ => {
-                let at = random.draw(script.len());
+                let at = random.index(script.len());
                 script[at] =
-                    if random.draw(2) == 0 { script[at] ^ (1 << random.draw(8)) } else { random.draw(256) as u8 };
+                    if random.index(2) == 0 { script[at] ^ (1 << random.index(8)) } else { random.index(256) as u8 };
             }
         }
     }
 }
 
 fn mutant(seed: u64, seeds: &[(String, Vec<u8>)]) -> Vec<u8> {
-    let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
-    random.draw(2);
-    let mut script = seeds[random.draw(seeds.len())].1.clone();
+    let mut random = Random::xorshift(spread(seed)).without_low_bits(11);
+    random.index(2);
+    let mut script = seeds[random.index(seeds.len())].1.clone();
     mutate(&mut script, seeds, &mut random);
     script
 }

@@ -274,7 +274,7 @@ impl World {
     /// Replaces a server's disk with an empty one.
     pub fn wipe(&mut self, server: usize) {
         (self.servers[server].is_in_doubt, self.servers[server].log_copy) = (true, None);
-        self.servers[server].device = SimDisk::new(self.random.next());
+        self.servers[server].device = SimDisk::new(self.random.next_u64());
         self.ledger.truths[server].lose();
         self.figures.wiped += 1;
     }
@@ -317,7 +317,7 @@ impl World {
             return;
         }
         let name = &names[self.random.index(names.len())];
-        let (at, bit) = (self.random.next(), self.random.below(8));
+        let (at, bit) = (self.random.next_u64(), self.random.below(8));
         device.damage(name, |bytes| {
             // Corrupt the data rather than the trailing zeros.
             let used = bytes.iter().rposition(|byte| *byte != 0).map_or(bytes.len(), |last| last + 1);

@@ -429,7 +429,7 @@ impl World {
             let index = records.partition_point(|record| record.zxid < first);
             index.checked_sub(1).map_or(base, |index| records[index].zxid)
         });
-        let log_id = self.random.next();
+        let log_id = self.random.next_u64();
         // `open` syncs the recovered records. Until it succeeds, they do not count as durable (seed 316441).
         let core = LogCore::open(disk, self.storage_options(), &recovered.log, log_id)?;
         let is_rotten = std::mem::take(&mut self.servers[server].is_rotten);
@@ -457,7 +457,7 @@ impl World {
         if self.uses_session_keys(server) {
             pipeline.use_session_keys((u128::from(log_id) * 0x1_0000_0001_0001).to_be_bytes());
         }
-        let seed = self.random.next();
+        let seed = self.random.next_u64();
         let options = self.replica_options(seed);
         if !self.plan.is_ensemble() {
             return Ok((core, Replica::new(options, pipeline, now)));
@@ -495,7 +495,7 @@ impl World {
 
     /// Crashes a server's process.
     pub fn crash(&mut self, server: usize, crash: Crash) {
-        let seed = self.random.next();
+        let seed = self.random.next_u64();
         let own = &mut self.servers[server];
         own.crash_after = None;
         own.paused_until = 0;
@@ -803,7 +803,7 @@ impl World {
                     process.install_time = self.plan.install_time;
                 }
                 // The value is unused, but without this draw the seeds in `kept.rs` would give different runs.
-                self.random.next();
+                self.random.next_u64();
             }
             Command::Keep(after) => self.note_kept(server, after),
             Command::Snapshot(_) | Command::EmergencySnapshot(_) | Command::Tick | Command::Close => {}

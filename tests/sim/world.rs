@@ -294,7 +294,7 @@ impl World {
                 rate_ppm: random.below(2 * plan.clock_rate_ppm + 1) as i64 - plan.clock_rate_ppm as i64,
                 wall_shift_ms: random.below(600_000) as i64 - 300_000,
             };
-            Server::new(random.next(), clock)
+            Server::new(random.next_u64(), clock)
         });
         let servers: Vec<Server> = servers.collect();
         let clients: Vec<Client> = (0..plan.clients).map(|number| Client::new(number, &mut random)).collect();

@@ -3,6 +3,7 @@
 //! Each test is named after a rule of Apache's `SessionTrackerImpl` or `ExpiryQueue`.
 
 use super::*;
+use crate::random::Random;
 
 const TICK_MS: u32 = 2000;
 const A: SessionId = SessionId(0xA);
@@ -153,13 +154,8 @@ fn dump_sessions_by_expiry() {
 /// touch.
 #[test]
 fn expiry_agrees_with_a_plain_model() {
-    let mut seed = 0x9E37_79B9_7F4A_7C15_u64;
-    let mut next = |bound: u64| {
-        seed ^= seed << 13;
-        seed ^= seed >> 7;
-        seed ^= seed << 17;
-        seed % bound
-    };
+    let mut random = Random::xorshift(0x9E37_79B9_7F4A_7C15);
+    let mut next = |bound| random.below(bound);
     let mut sessions = sessions();
     let mut model: std::collections::BTreeMap<SessionId, (u64, i32)> = std::collections::BTreeMap::new();
     let mut now_ms = 0;

@@ -22,6 +22,7 @@ use self::sparse::{SECTOR_LEN, Sparse};
 use super::disk::{
     BLOCK_LEN, Completion, Disk, DiskError, FileEntry, FileId, FileStat, NameOperation, Operation, Took, UNDER_WAY_MAX,
 };
+use crate::random::{Random, spread};
 
 /// A simulated device with one directory.
 #[derive(Debug)]
@@ -46,7 +47,7 @@ impl Drop for SimDisk {
         device.under_way = others;
         let own: Vec<UnderWay> = own;
         for UnderWay { mut work, .. } in own {
-            if draw(&mut device.random).is_multiple_of(2) {
+            if device.random.one_in(2) {
                 // Ignore the result: the handle that submitted the operation is being dropped.
                 let _ = device.perform(&mut work);
             }
@@ -112,7 +113,7 @@ struct Device {
     syncs: u64,
     fail_write: Option<u64>,
     fail_sync: Option<u64>,
-    random: u64,
+    random: Random,
 }
 
 #[derive(Clone, Debug)]
@@ -176,29 +177,21 @@ impl Inode {
     }
 
     /// Returns the file's contents after a simulated power failure.
-    fn after_cut(&self, random: &mut u64) -> Sparse {
+    fn after_cut(&self, random: &mut Random) -> Sparse {
         let mut bytes = self.synced.clone();
         // Each unsynced sector survives with probability `odds` / 4. The value 0 loses all these sectors, and 4 keeps
         // them all. Both extremes are included because they would rarely occur by chance.
-        let odds = [0, 1, 2, 4][(draw(random) % 4) as usize];
-        if self.bytes.len() != bytes.len() && draw(random).is_multiple_of(2) {
+        let odds = [0, 1, 2, 4][random.index(4)];
+        if self.bytes.len() != bytes.len() && random.one_in(2) {
             bytes.resize(self.bytes.len());
         }
         for &sector in self.dirty.iter().collect::<BTreeSet<_>>() {
-            if sector * SECTOR_LEN < self.bytes.len() && draw(random) % 4 < odds {
+            if sector * SECTOR_LEN < self.bytes.len() && random.below(4) < odds {
                 bytes.copy_sector(&self.bytes, sector);
             }
         }
         bytes
     }
-}
-
-/// The next xorshift number. It is random enough for choosing sectors, and identical on all platforms.
-fn draw(state: &mut u64) -> u64 {
-    *state ^= *state << 13;
-    *state ^= *state >> 7;
-    *state ^= *state << 17;
-    *state
 }
 
 impl Default for SimDisk {
@@ -210,7 +203,7 @@ impl Default for SimDisk {
 impl SimDisk {
     /// An empty disk; `seed` decides the order in which completions come back.
     pub fn new(seed: u64) -> Self {
-        let random = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
+        let random = Random::xorshift(spread(seed));
         Self { device: Arc::new(Mutex::new(Device { random, ..Device::default() })), handle: 0 }
     }
 
@@ -259,8 +252,8 @@ impl SimDisk {
     /// The disk as it would be if the power failed now. The seed decides which unsynced changes survive.
     pub fn crash_image(&self, seed: u64) -> Self {
         let device = self.device();
-        let mut random = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-        draw(&mut random);
+        let mut random = Random::xorshift(spread(seed));
+        random.next_u64();
         let mut inodes = device.inodes.clone();
         for (inode, offset, bytes) in &device.interrupted {
             if let Some(inode) = inodes.get_mut(inode) {
@@ -279,7 +272,7 @@ impl SimDisk {
         // Any subset of the unsynced directory changes survives. The survivors apply in their original order.
         let mut names = device.names_synced.clone();
         for change in &device.name_changes {
-            if draw(&mut random).is_multiple_of(2) {
+            if random.one_in(2) {
                 continue;
             }
             change.apply(&mut names);
@@ -500,7 +493,7 @@ impl Device {
                 let needed = if copied { block.len() as u64 } else { growth };
                 if needed > 0 && self.capacity.is_some_and(|capacity| self.used() + needed > capacity) {
                     if growth == 0 {
-                        let sectors = draw(&mut self.random) as usize % (block.len() / SECTOR_LEN);
+                        let sectors = self.random.index(block.len() / SECTOR_LEN);
                         let written = &block.bytes()[..sectors * SECTOR_LEN];
                         self.inodes.get_mut(&inode).expect("an open inode").write(*offset as usize, written);
                     }
@@ -693,7 +686,7 @@ impl Disk for SimDisk {
             return Ok(());
         }
         // Complete one operation at a time, in random order.
-        let nth = (draw(&mut device.random) % own) as usize;
+        let nth = device.random.below(own) as usize;
         let index = device.under_way.iter().enumerate().filter(|(_, under)| under.handle == self.handle).nth(nth);
         let index = index.map_or(0, |(index, _)| index);
         let UnderWay { work, token, .. } = device.under_way.remove(index);

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
+use crate::random::Random;
 
 const A: Watcher = Watcher(1);
 const B: Watcher = Watcher(7);
@@ -269,13 +270,8 @@ impl Model {
 
 #[test]
 fn the_table_agrees_with_a_model_of_apaches_two_watch_tables() {
-    let mut seed = 0x2545_F491_4F6C_DD1D_u64;
-    let mut next = |bound: u64| {
-        seed ^= seed << 13;
-        seed ^= seed >> 7;
-        seed ^= seed << 17;
-        seed % bound
-    };
+    let mut random = Random::xorshift(0x2545_F491_4F6C_DD1D);
+    let mut next = |bound| random.below(bound);
     let paths = ["/", "/a", "/a/b", "/a/b/c", "/ab", "/a/x", "/z", "/z/1", "/z/2", "/z/2/3", "/q", "/q/w/e"];
     let mut table = table();
     let mut model = Model::default();
@@ -454,13 +450,8 @@ fn a_shared_path_counts_once_for_the_table_and_for_each_watcher() {
 /// of every length. Sometimes it also fetches one watcher's events early with `Burst::take`, before the burst is fired.
 #[test]
 fn a_burst_agrees_with_single_events() {
-    let mut seed = 0x9E37_79B9_7F4A_7C15_u64;
-    let mut next = |bound: usize| {
-        seed ^= seed << 13;
-        seed ^= seed >> 7;
-        seed ^= seed << 17;
-        (seed >> 8) as usize % bound
-    };
+    let mut random = Random::xorshift(0x9E37_79B9_7F4A_7C15).without_low_bits(8);
+    let mut next = |bound| random.index(bound);
     let long = format!("/q/{}", "w".repeat(SHORT_PATH_BYTES + 100));
     let paths = ["/", "/a", "/a/b", "/a/b/c", "/ab", "/a/x", "/z", "/z/1", "/z/2", "/z/2/3", "/q", "/q/w/e", &long];
     let kinds = [WatchKind::Data, WatchKind::Child, WatchKind::Persistent, WatchKind::PersistentRecursive];

@@ -4,7 +4,6 @@
 
 mod checkers;
 mod cluster;
-mod random;
 mod records;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,7 +13,7 @@ pub(super) use self::records::record;
 
 fn run(seed: u64, fault: Fault) -> Marks {
     let mut cluster = Cluster::new(seed, fault);
-    let steps = 200 + cluster.random.below(1000);
+    let steps = 200 + cluster.random.index(1000);
     cluster.run(steps);
     if fault == Fault::None {
         cluster.heal();

@@ -74,7 +74,7 @@ impl Civil {
 }
 
 /// `Date.toString` in UTC: `Sun Nov 22 14:46:48 UTC 2026`.
-pub(super) fn date(time: WallTime) -> String {
+pub fn date(time: WallTime) -> String {
     const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
     const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
     let Civil { days, year, month, day, hour, minute, second } = Civil::new(time);

@@ -32,5 +32,5 @@ pub mod version;
 
 pub use answer::{answer, answer_not_allowed, answer_not_serving, answer_too_large, needs};
 pub use four_letter::{FourLetterCommand, Whitelist};
-pub use java::iso_time;
+pub use java::{date as java_date, iso_time};
 pub use status::Status;

@@ -3,11 +3,12 @@
 use std::io::{self, ErrorKind, Write};
 use std::net::Shutdown;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use tracing::debug;
 use zoo_core::ids::Zxid;
 use zoo_core::quorum::HostPort;
+use zoo_core::random::Random;
 use zoo_core::wire::error_code::ErrorCode;
 use zoo_core::wire::header::{ReplyHeader, Xid};
 use zoo_core::wire::jute::Reader;
@@ -19,6 +20,7 @@ use super::frames::{FrameReader, put_ping, put_request};
 use super::handshake::{self, Grant};
 use super::shared::{Activity, Shared, State, Writer};
 use super::stream::{Stream, invalid_data};
+use crate::rt::process;
 
 /// The minimum timeout of a connection attempt. The session timeout is divided among the servers, so with a long server
 /// list each attempt could otherwise be too short.
@@ -300,14 +302,10 @@ fn is_timeout(error: &io::Error) -> bool {
 
 /// Randomizes the host order, so that clients with the same list spread over the servers.
 fn shuffled(hosts: &[HostPort]) -> Vec<HostPort> {
-    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let mut chance = u64::from(since_1970.subsec_nanos()) ^ (u64::from(std::process::id()) << 32);
+    let mut random = Random::new(process::random());
     let mut hosts = hosts.to_vec();
     for last in (1..hosts.len()).rev() {
-        // One step of Knuth's linear congruential generator. Its high bits are random enough to spread load.
-        chance = chance.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        let other = usize::try_from(chance >> 33).unwrap_or(0) % (last + 1);
-        hosts.swap(last, other);
+        hosts.swap(last, random.index(last + 1));
     }
     hosts
 }

@@ -18,6 +18,7 @@
 
 use super::*;
 use crate::election::ElectionAction;
+use crate::random::{Random, spread};
 
 const MS: u64 = 1000;
 /// The simulated time after which no more faults are injected.
@@ -31,22 +32,6 @@ const PATIENCE_MS: u64 = 1_500;
 const STEPS_MAX: u64 = 1_000_000;
 /// How often a server checks that its leader still leads.
 const STEP_MS: u64 = 20;
-
-/// A seeded random number generator (xorshift64*).
-struct Dice(u64);
-
-impl Dice {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        (self.0.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 11) % bound
-    }
-
-    fn chance(&mut self, percent: u64) -> bool {
-        self.below(100) < percent
-    }
-}
 
 struct Server {
     id: ServerId,
@@ -77,7 +62,7 @@ struct Message {
 
 struct World {
     now: u64,
-    dice: Dice,
+    random: Random,
     membership: Arc<Membership>,
     servers: Vec<Server>,
     messages: Vec<Message>,
@@ -96,14 +81,14 @@ struct World {
 
 impl World {
     fn new(seed: u64, voters: i64, observers: i64) -> Self {
-        let mut dice = Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+        let mut random = Random::xorshift_star(spread(seed)).without_low_bits(11);
         let line = |id: i64| {
             let role = if id > voters { ":observer" } else { "" };
             format!("server.{id}=h{id}:1:2{role}\n")
         };
         let membership =
             Arc::new(Membership::parse_text(&(1..=voters + observers).map(line).collect::<String>()).unwrap());
-        let hints = dice.chance(50);
+        let hints = random.chance(50);
         let servers = (1..=voters + observers)
             .map(|id| {
                 let id = ServerId(id);
@@ -112,19 +97,19 @@ impl World {
                     id,
                     election: Election::new(options),
                     up: false,
-                    zxid: Zxid::new(Epoch(1), dice.below(4) as u32 + 1),
+                    zxid: Zxid::new(Epoch(1), random.below(4) as u32 + 1),
                     epoch: Epoch(1),
                     outcome: None,
                     established: false,
                     term: 0,
                     joined: 0,
-                    back_at: dice.below(2_000),
+                    back_at: random.below(2_000),
                 }
             })
             .collect();
         Self {
             now: 0,
-            dice,
+            random,
             membership,
             servers,
             messages: Vec::new(),
@@ -155,8 +140,9 @@ impl World {
     }
 
     fn post(&mut self, from: usize, to: usize, notification: &Notification) {
-        let lost = self.is_cut(from, to) || (self.faulty() && self.dice.chance(15));
-        let delay = 1 + if self.faulty() && self.dice.chance(10) { self.dice.below(500) } else { self.dice.below(20) };
+        let lost = self.is_cut(from, to) || (self.faulty() && self.random.chance(15));
+        let delay =
+            1 + if self.faulty() && self.random.chance(10) { self.random.below(500) } else { self.random.below(20) };
         if lost {
             return;
         }
@@ -207,21 +193,22 @@ impl World {
                 self.servers[place].election = Election::new(options);
                 self.servers[place].up = true;
                 self.look(place);
-            } else if self.servers[place].up && self.faulty() && self.dice.below(10_000) < 15 {
+            } else if self.servers[place].up && self.faulty() && self.random.below(10_000) < 15 {
                 self.note(0xdead + place as u64);
                 self.servers[place].up = false;
                 self.servers[place].outcome = None;
                 self.servers[place].established = false;
-                self.servers[place].back_at = self.now + self.dice.below(4_000);
+                self.servers[place].back_at = self.now + self.random.below(4_000);
                 self.messages.retain(|message| message.from != place && message.to != place);
                 self.hint(place, false);
             }
         }
-        if self.faulty() && self.dice.below(1_000) < 5 {
-            let (one, other) = (self.dice.below(self.servers.len() as u64), self.dice.below(self.servers.len() as u64));
-            let until = (self.now + self.dice.below(5_000)).min(FAULTS_MS);
+        if self.faulty() && self.random.below(1_000) < 5 {
+            let (one, other) =
+                (self.random.below(self.servers.len() as u64), self.random.below(self.servers.len() as u64));
+            let until = (self.now + self.random.below(5_000)).min(FAULTS_MS);
             self.cut.insert((one as usize, other as usize), until);
-            if self.dice.chance(70) {
+            if self.random.chance(70) {
                 self.cut.insert((other as usize, one as usize), until);
             }
         }
@@ -232,7 +219,7 @@ impl World {
     fn hint(&mut self, place: usize, is_there: bool) {
         let (now, id) = (self.instant(), self.servers[place].id);
         for other in (0..self.servers.len()).filter(|other| *other != place) {
-            if self.servers[other].up && self.dice.chance(60) {
+            if self.servers[other].up && self.random.chance(60) {
                 if is_there {
                     self.servers[other].election.connected(now, id);
                 } else {

@@ -4,19 +4,17 @@
 use std::collections::BTreeMap;
 
 use super::*;
+use crate::random::{Random, spread};
 
-pub(super) struct Dice(u64);
+pub(super) struct Dice(Random);
 
 impl Dice {
     pub(super) fn of_seed(seed: u64) -> Self {
-        Self(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1)
+        Self(Random::xorshift(spread(seed)))
     }
 
     pub(super) fn roll(&mut self, sides: u64) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        usize::try_from(self.0 % sides).expect("small")
+        self.0.below(sides) as usize
     }
 
     pub(super) fn pick<T: Copy>(&mut self, from: &[T]) -> T {

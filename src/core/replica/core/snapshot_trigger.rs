@@ -6,6 +6,8 @@
 //! Suppose that the tree is small, but clients keep overwriting 1 MB values. With Apache's default limit of 4 GiB,
 //! startup would replay gigabytes of log to rebuild that small tree.
 
+use crate::random::Random;
+
 /// The limit for log growth between two snapshots, as a multiple of the last snapshot's size.
 const LOG_PER_SNAPSHOT: u64 = 2;
 /// The lower bound, in bytes, for the limit that is computed from `LOG_PER_SNAPSHOT`. Without it, the server would
@@ -26,7 +28,7 @@ pub(super) struct SnapshotTrigger {
     /// The random number from which `bytes_at` computes the byte threshold. The threshold is computed each time, not
     /// stored, because it also depends on `snapshot_len`, which can change.
     bytes_draw: u64,
-    random: u64,
+    random: Random,
 }
 
 impl SnapshotTrigger {
@@ -42,7 +44,7 @@ impl SnapshotTrigger {
             bytes: 0,
             txns_at: 0,
             bytes_draw: 0,
-            random: seed | 1,
+            random: Random::xorshift(seed | 1),
         };
         trigger.reset();
         trigger
@@ -72,22 +74,13 @@ impl SnapshotTrigger {
     pub(super) fn reset(&mut self) {
         self.txns = 0;
         self.bytes = 0;
-        self.txns_at = self.txns_max / 2 + self.draw(self.txns_max / 2);
-        self.bytes_draw = self.draw(u64::MAX);
+        self.txns_at = self.txns_max / 2 + self.random.below(self.txns_max / 2);
+        self.bytes_draw = self.random.below(u64::MAX);
     }
 
     fn bytes_at(&self) -> u64 {
         let bytes_max = self.bytes_max.min((self.snapshot_len * LOG_PER_SNAPSHOT).max(LOG_BYTES_MIN));
         bytes_max / 2 + self.bytes_draw.checked_rem(bytes_max / 2).unwrap_or(0)
-    }
-
-    /// A pseudo-random number below `bound`, or 0 if `bound` is 0. Xorshift is good enough, because the numbers only
-    /// have to spread snapshots over time.
-    fn draw(&mut self, bound: u64) -> u64 {
-        self.random ^= self.random << 13;
-        self.random ^= self.random >> 7;
-        self.random ^= self.random << 17;
-        self.random.checked_rem(bound).unwrap_or(0)
     }
 }
 

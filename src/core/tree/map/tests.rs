@@ -8,28 +8,13 @@ use std::sync::{Arc, Mutex, MutexGuard, mpsc};
 use std::thread;
 
 use super::*;
+use crate::random::{Random, spread};
 
 mod bulk;
 mod parts;
 
-/// A small random number generator (xorshift64*). Its seed reproduces a failure.
-struct Random(u64);
-
-impl Random {
-    fn new(seed: u64) -> Self {
-        Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
-    }
-
-    fn next(&mut self) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        self.0.wrapping_mul(0x2545_f491_4f6c_dd1d)
-    }
-
-    fn below(&mut self, n: u64) -> u64 {
-        (self.next() >> 32) % n
-    }
+fn seeded(seed: u64) -> Random {
+    Random::xorshift_star(spread(seed)).without_low_bits(32)
 }
 
 /// Counts the live entries, to check that each entry is dropped exactly once.
@@ -258,14 +243,14 @@ impl<const HASH: u8> World<HASH> {
             model: Model::new(),
             held: Vec::new(),
             count: Arc::default(),
-            random: Random::new(seed),
+            random: seeded(seed),
             abandoned: Vec::new(),
         }
     }
 
     fn edit(&mut self, keys: u64) {
         let path = format!("/node-{}", self.random.below(keys));
-        let value = self.random.next();
+        let value = self.random.next_u64();
         let some_name = self.random.below(80);
         match self.random.below(10) {
             0..3 => {
@@ -714,7 +699,7 @@ fn lock_newest(newest: &Mutex<Newest>) -> MutexGuard<'_, Newest> {
 
 /// Checks the newest version repeatedly until `done` is set. Returns how many times it iterated over the whole map.
 fn check_versions(reader: u64, seed: u64, newest: &Mutex<Newest>, done: &AtomicBool) -> u64 {
-    let mut random = Random::new(1_000 + reader);
+    let mut random = seeded(1_000 + reader);
     let mut walks = 0u64;
     while !done.load(Ordering::Relaxed) {
         let (map, pin, sum) = {
@@ -755,7 +740,7 @@ fn readers_on_other_threads() {
     let mut heap = Heap::new(11);
     let seed = heap.seed();
     let mut map = Map::<Item<GOOD>>::new();
-    let mut random = Random::new(11);
+    let mut random = seeded(11);
     let newest = Arc::new(Mutex::new((map.share(), heap.freeze(), 0)));
     let done = Arc::new(AtomicBool::new(false));
     let readers: Vec<_> = (0..READERS as u64)
@@ -769,7 +754,7 @@ fn readers_on_other_threads() {
         for _ in 0..20 {
             heap.reclaim();
             let path = format!("/node-{}", random.below(500));
-            let value = random.next();
+            let value = random.next_u64();
             match random.below(4) {
                 0 => {
                     if let Some(old) = map.get(seed, &path) {

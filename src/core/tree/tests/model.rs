@@ -5,6 +5,7 @@
 //! tree back to one of them. At regular intervals, it recounts all totals that the tree maintains.
 
 use super::*;
+use crate::random::Random;
 use crate::wire::acl::{Acl, Id, Perms};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::stat::Stat;
@@ -214,14 +215,12 @@ impl Model {
     }
 }
 
-struct Random(u64);
+/// Generates random transactions.
+struct Generator(Random);
 
-impl Random {
-    fn below(&mut self, n: u64) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        (self.0.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 32) % n
+impl Generator {
+    fn below(&mut self, bound: u64) -> u64 {
+        self.0.below(bound)
     }
 
     fn one_of<'a, T>(&mut self, all: &'a [T]) -> &'a T {
@@ -304,7 +303,7 @@ impl Held {
 /// that the random transactions exercise quotas.
 fn run(seed: u64, steps: u64) -> u64 {
     let mut steps_with_quota = 0;
-    let mut random = Random(seed);
+    let mut random = Generator(Random::xorshift_star(seed).without_low_bits(32));
     let (mut tree, mut model) = (Tree::new(OPTIONS), Model::new());
     let mut held: Vec<Held> = Vec::new();
     let mut zxid = 0;

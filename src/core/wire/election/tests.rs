@@ -2,6 +2,7 @@
 //! with malformed input.
 
 use super::*;
+use crate::random::{Random, spread};
 
 /// Bytes sent by Apache ZooKeeper 3.8.0 (Debian) on 127.0.0.1. It ran as server 1 in an ensemble of three participants
 /// and an observer. Plain sockets simulated the other members.
@@ -221,13 +222,8 @@ fn decoders_never_panic() {
     ];
     let mut good = 0;
     for seed in 1..=20_000_u64 {
-        let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-        let mut next = |below: usize| {
-            state ^= state << 13;
-            state ^= state >> 7;
-            state ^= state << 17;
-            (state >> 11) as usize % below.max(1)
-        };
+        let mut random = Random::xorshift(spread(seed)).without_low_bits(11);
+        let mut next = |bound| random.index(bound);
         let mut bytes = valid[next(valid.len())].clone();
         for _ in 0..=next(4) {
             let at = next(bytes.len());

@@ -17,10 +17,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::random::Random;
 use super::records::{Txn, record, through_wire, txn};
 use crate::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};
 use crate::quorum::Membership;
+use crate::random::Random;
 use crate::time::Instant;
 use crate::wire::op::OpCode;
 use crate::wire::quorum::{PacketType, QuorumPacket};
@@ -159,8 +159,8 @@ const TICK_MS: u32 = 200;
 
 impl Cluster {
     pub(in crate::zab) fn new(seed: u64, fault: Fault) -> Self {
-        let mut random = Random(seed);
-        let voters = [3, 3, 5][random.below(3)];
+        let mut random = Random::split_mix(seed);
+        let voters = [3, 3, 5][random.index(3)];
         let observers = i64::from(random.chance(30));
         let line = |id: i64| {
             let role = if id > voters { "observer" } else { "participant" };
@@ -216,13 +216,13 @@ impl Cluster {
 
     fn pick(&mut self, wanted: impl Fn(&Node) -> bool) -> Option<ServerId> {
         let ids: Vec<_> = self.nodes.iter().filter(|(_, node)| wanted(node)).map(|(id, _)| *id).collect();
-        (!ids.is_empty()).then(|| ids[self.random.below(ids.len())])
+        (!ids.is_empty()).then(|| ids[self.random.index(ids.len())])
     }
 
     /// Runs `steps` random steps, each either a fault or normal work.
     pub(in crate::zab) fn run(&mut self, steps: usize) {
         for _ in 0..steps {
-            match self.random.below(1000) {
+            match self.random.index(1000) {
                 0..500 => self.deliver_somewhere(),
                 500..750 => self.some_disk_works(),
                 750..850 => self.some_client_writes(),
@@ -322,9 +322,9 @@ impl Cluster {
         if full.is_empty() {
             return;
         }
-        let (id, to_leader, _) = full[self.random.below(full.len())];
+        let (id, to_leader, _) = full[self.random.index(full.len())];
         // Deliver several packets at once, as a real network often does.
-        for _ in 0..=self.random.below(4) {
+        for _ in 0..=self.random.index(4) {
             let Some(wire) = self.wires.get_mut(&id) else { return };
             let queue = if to_leader { &mut wire.to_leader } else { &mut wire.to_learner };
             let Some(message) = queue.pop_front() else { return };
@@ -400,14 +400,14 @@ impl Cluster {
         if ids.is_empty() {
             return;
         }
-        let id = ids[self.random.below(ids.len())];
+        let id = ids[self.random.index(ids.len())];
         if self.random.chance(20) {
             // Cut a leader off from all its learners without notifying it.
             let leader = self.wires[&id].leader;
             let all: Vec<_> = self.wires.iter().filter(|(_, wire)| wire.leader == leader).map(|(id, _)| *id).collect();
             all.into_iter().for_each(|id| self.cut_wire(id, 0));
         } else {
-            let ends = self.random.below(4);
+            let ends = self.random.index(4);
             self.cut_wire(id, ends);
         }
     }
@@ -415,7 +415,7 @@ impl Cluster {
     /// Cuts a link. `ends` selects the side that notices at once: 0 the learner, 1 the leader, otherwise both. A side
     /// that does not notice must time out.
     fn cut_wire(&mut self, id: LinkId, ends: usize) {
-        let (keep_up, keep_down) = (self.random.below(4), self.random.below(4));
+        let (keep_up, keep_down) = (self.random.index(4), self.random.index(4));
         let wire = self.wires.get_mut(&id).expect("it was listed");
         wire.cut = true;
         wire.to_leader.truncate(keep_up);
@@ -430,7 +430,7 @@ impl Cluster {
 
     fn some_disk_works(&mut self) {
         let Some(id) = self.pick(|node| !node.queue.is_empty()) else { return };
-        let batch = 1 + self.random.below(6);
+        let batch = 1 + self.random.index(6);
         self.disk_works(id, batch);
     }
 
@@ -500,7 +500,7 @@ impl Cluster {
         let newest = self.ids().into_iter().filter(|id| is_ready(&self.nodes[id])).max_by_key(|id| self.summary(*id));
         let chosen = if self.random.chance(80) { newest } else { self.pick(is_ready) };
         if let Some(id) = chosen {
-            for _ in 0..=self.random.below(3) {
+            for _ in 0..=self.random.index(3) {
                 self.propose(id);
             }
             self.carry_out(id);
@@ -543,7 +543,7 @@ impl Cluster {
     }
 
     fn time_passes(&mut self) {
-        self.now = self.now + Duration::from_millis(u64::try_from(self.random.below(150)).expect("small"));
+        self.now = self.now + Duration::from_millis(self.random.below(150));
         for id in self.ids() {
             if self.random.chance(80) {
                 self.tick(id);
@@ -578,7 +578,7 @@ impl Cluster {
         let voters: Vec<_> = some.iter().copied().filter(|id| !self.nodes[id].observer).collect();
         let best = voters.iter().copied().max_by_key(|id| self.summary(*id));
         let Some(best) = best else { return };
-        let leader = if self.random.chance(85) { best } else { voters[self.random.below(voters.len())] };
+        let leader = if self.random.chance(85) { best } else { voters[self.random.index(voters.len())] };
         if voters.len() < 2 && self.random.chance(90) {
             return;
         }
@@ -628,7 +628,7 @@ impl Cluster {
 
     fn lead(&mut self, id: ServerId) {
         let (now, options) = (self.now, self.options(id));
-        let keep = 1 + self.random.below(12);
+        let keep = 1 + self.random.index(12);
         let piece = if self.random.chance(50) { 1 } else { usize::MAX };
         let node = self.node(id);
         assert!(node.log == node.disk.log, "a term begins with everything durable");
@@ -665,7 +665,7 @@ impl Cluster {
         self.marks.crashes += 1;
         self.leave(id);
         let fault = self.fault;
-        let done = self.random.below(1 + self.nodes[&id].queue.len());
+        let done = self.random.index(1 + self.nodes[&id].queue.len());
         let node = self.node(id);
         for op in node.queue.drain(..).take(done) {
             node.disk.carry_out(&op, fault);
@@ -708,7 +708,7 @@ impl Cluster {
     }
 
     fn queue_for_disk(&mut self, id: ServerId, op: DiskOp) {
-        let (now, fault, overtakes) = (self.now, self.fault, self.random.below(4));
+        let (now, fault, overtakes) = (self.now, self.fault, self.random.index(4));
         let node = self.node(id);
         if let (DiskOp::Append(txn), Fault::AckBeforeSync) = (&op, fault) {
             match &mut node.role {

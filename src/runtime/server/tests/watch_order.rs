@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use zoo_core::random::Random;
 use zoo_core::watch::{Tables, WatchKind, WatchTable, Watcher, WatcherType};
 use zoo_core::wire::request::PathKindRequest;
 use zoo_core::wire::watch_event::{EventType, decode_event};
@@ -31,15 +32,12 @@ struct Step {
     zxid: Zxid,
 }
 
-/// A xorshift generator.
-struct Random(u64);
+/// Generates random requests.
+struct Generator(Random);
 
-impl Random {
+impl Generator {
     fn below(&mut self, bound: usize) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        (self.0 >> 8) as usize % bound
+        self.0.index(bound)
     }
 
     fn request(&mut self, client: usize) -> Request {
@@ -147,7 +145,7 @@ fn run(watch_visits_max: usize) {
     let folder = tempfile::tempdir().expect("a folder");
     let server = start(folder.path(), watch_visits_max);
     let history = |client: usize, stream: TcpStream| {
-        let mut random = Random(0x9E37_79B9_7F4A_7C15 + client as u64);
+        let mut random = Generator(Random::xorshift(0x9E37_79B9_7F4A_7C15 + client as u64).without_low_bits(8));
         let round = |_| exchange(&stream, (0..=random.below(8)).map(|_| random.request(client)).collect());
         Vec::from_iter((0..ROUNDS).flat_map(round))
     };

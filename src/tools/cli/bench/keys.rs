@@ -1,4 +1,6 @@
-//! Key selection: a seeded random generator and the key distributions.
+//! The distributions from which keys are chosen.
+
+use zoo_core::random::Random;
 
 /// How keys are chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -11,33 +13,15 @@ pub(crate) enum Distribution {
     Sequential,
 }
 
-/// SplitMix64: small, quick, and the same on every machine for the same seed.
-#[derive(Clone, Debug)]
-pub(super) struct Random(u64);
+/// Returns a nearly uniform random number below `bound`, without a division. It multiplies a random number by `bound`
+/// and keeps the high half of the product (Lemire's method).
+const fn below(random: &mut Random, bound: u32) -> u32 {
+    (((random.next_u64() >> 32) * bound as u64) >> 32) as u32
+}
 
-impl Random {
-    pub(super) const fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    pub(super) const fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^ (mixed >> 31)
-    }
-
-    /// Returns a nearly uniform random number below `bound`. It multiplies a random number by `bound` and keeps the
-    /// high half of the product (Lemire's method).
-    pub(super) const fn below(&mut self, bound: u32) -> u32 {
-        (((self.next() >> 32) * bound as u64) >> 32) as u32
-    }
-
-    /// A number from 0 (inclusive) to 1 (exclusive).
-    fn unit(&mut self) -> f64 {
-        (self.next() >> 11) as f64 / (1_u64 << 53) as f64
-    }
+/// A number from 0 (inclusive) to 1 (exclusive).
+fn unit(random: &mut Random) -> f64 {
+    (random.next_u64() >> 11) as f64 / (1_u64 << 53) as f64
 }
 
 /// Chooses among the keys `0..count`.
@@ -64,10 +48,10 @@ impl Keys {
     /// Creates the key chooser for thread number `thread` out of `threads`.
     pub(super) fn new(distribution: Distribution, count: u32, seed: u64, thread: u32, threads: u32) -> Self {
         assert!(count > 0 && thread < threads, "the options were checked");
-        let mut seeds = Random::new(seed ^ u64::from(thread).wrapping_mul(0xA076_1D64_78BD_642F));
+        let mut seeds = Random::split_mix(seed ^ u64::from(thread).wrapping_mul(0xA076_1D64_78BD_642F));
         Self {
             count,
-            random: Random::new(seeds.next()),
+            random: Random::split_mix(seeds.next_u64()),
             kind: match distribution {
                 Distribution::Uniform => Kind::Uniform,
                 Distribution::Zipfian => Kind::Zipfian(Zipf::new(count)),
@@ -78,8 +62,8 @@ impl Keys {
 
     pub(super) fn next(&mut self) -> u32 {
         match &mut self.kind {
-            Kind::Uniform => self.random.below(self.count),
-            Kind::Zipfian(zipf) => zipf.key(self.random.unit()),
+            Kind::Uniform => below(&mut self.random, self.count),
+            Kind::Zipfian(zipf) => zipf.key(unit(&mut self.random)),
             Kind::Sequential { next, step } => {
                 let key = *next;
                 *next = ((u64::from(key) + u64::from(*step).max(1)) % u64::from(self.count)) as u32;
@@ -90,7 +74,7 @@ impl Keys {
 
     /// Returns true with the given probability, in percent.
     pub(super) fn percent(&mut self, percent: u32) -> bool {
-        self.random.below(100) < percent
+        below(&mut self.random, 100) < percent
     }
 }
 

@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use zoo_core::wire::acl::{Acl, Id, Perms};
 use zoo_core::wire::stat::Stat;
+use zoo_runtime::admin::java_date;
 use zoo_runtime::client::{ConnectionState, Event, EventType};
 
 /// Formats a stat with one field per line, without a trailing newline.
@@ -12,9 +13,9 @@ pub(super) fn stat(stat: &Stat) -> String {
         "cZxid = 0x{:x}\nctime = {}\nmZxid = 0x{:x}\nmtime = {}\npZxid = 0x{:x}\ncversion = {}\ndataVersion = {}\n\
          aclVersion = {}\nephemeralOwner = 0x{:x}\ndataLength = {}\nnumChildren = {}",
         stat.czxid.0,
-        date(stat.ctime.0),
+        java_date(stat.ctime),
         stat.mzxid.0,
-        date(stat.mtime.0),
+        java_date(stat.mtime),
         stat.pzxid.0,
         stat.cversion,
         stat.version,
@@ -23,28 +24,6 @@ pub(super) fn stat(stat: &Stat) -> String {
         stat.data_length,
         stat.num_children,
     )
-}
-
-/// Milliseconds since 1970 as Java's `Date.toString` prints them, always in UTC: "Sun Nov 22 14:57:34 UTC 2026".
-pub(super) fn date(ms: i64) -> String {
-    const WEEKDAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
-    const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
-    let seconds = ms.div_euclid(1000);
-    let (days, second) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400));
-    // Howard Hinnant's days-to-civil algorithm. Its years begin in March, so that a leap day comes last in its year.
-    let shifted = days + 719_468;
-    let era = shifted.div_euclid(146_097);
-    let day_of_era = shifted.rem_euclid(146_097);
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let march_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * march_month + 2) / 5 + 1;
-    let month = (march_month + 2) % 12;
-    let year = year_of_era + era * 400 + i64::from(month < 2);
-    let weekday = WEEKDAYS[usize::try_from(days.rem_euclid(7)).unwrap_or(0)];
-    let month = MONTHS[usize::try_from(month).unwrap_or(0)];
-    let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
-    format!("{weekday} {month} {day:02} {hour:02}:{minute:02}:{second:02} UTC {year}")
 }
 
 /// Formats a list as `[a, b, c]`.
@@ -150,15 +129,6 @@ pub(super) const fn connection_state(state: ConnectionState) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn dates_use_javas_format() {
-        assert_eq!(date(0), "Thu Jan 01 00:00:00 UTC 1970");
-        assert_eq!(date(1_795_359_454_123), "Sun Nov 22 14:57:34 UTC 2026");
-        assert_eq!(date(951_782_400_000), "Tue Feb 29 00:00:00 UTC 2000");
-        assert_eq!(date(-1), "Wed Dec 31 23:59:59 UTC 1969");
-        assert_eq!(date(4_107_542_400_000), "Mon Mar 01 00:00:00 UTC 2100");
-    }
 
     #[test]
     fn acls_are_parsed_and_printed() {

@@ -14,7 +14,7 @@ fn some_items(random: &mut Random, keys: u64) -> (Vec<String>, Model) {
             _ => 0,
         };
         let names = (0..names).map(|_| random.below(500)).collect();
-        model.insert(format!("/node-{}", random.below(2 * keys)), (random.next(), names));
+        model.insert(format!("/node-{}", random.below(2 * keys)), (random.next_u64(), names));
     }
     let mut order: Vec<String> = model.keys().cloned().collect();
     shuffle(random, &mut order);
@@ -83,7 +83,7 @@ fn buckets<E: Entry>(slot: Slot, key: &impl Fn(&E) -> String, all: &mut Vec<BTre
 }
 
 fn bulk_test<const HASH: u8>(seed: u64, keys: u64) {
-    let mut random = Random::new(seed);
+    let mut random = seeded(seed);
     for pieces in [1, 2, 3] {
         let (mut order, model) = some_items(&mut random, keys);
         let mut world = World::<HASH>::new(seed);
