@@ -5,8 +5,13 @@
 //! subject is the client's identity.
 //!
 //! The parser must not trust its input, because certificates come from clients that are not yet authenticated.
+//!
+//! The crate `x509-cert` rejects or changes several kinds of certificates that Java accepts: see `tests/stores/odd_*`.
 
-use super::der::{Der, DerError, Item, oid_text, tag};
+use bcder::{BitString, Captured, Oid, Tag};
+use bytes::Bytes;
+
+use super::der::{self, Decoded, DerError, Reader};
 
 /// The object identifier of the basic constraints.
 const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 0x13];
@@ -16,87 +21,77 @@ const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 /// The latest time that a certificate can express, in Unix time.
 const FOREVER: i64 = 253_402_300_799;
 
-/// The fields of a certificate, borrowed from its encoding.
-#[derive(Clone, Copy, Debug)]
-pub struct Certificate<'a> {
+/// The fields of a certificate.
+#[derive(Clone, Debug)]
+pub struct Certificate {
     /// The bytes that the issuer's signature covers (`tbsCertificate`).
-    pub signed: &'a [u8],
+    pub signed: Bytes,
     /// The X.509 version: 1, 2 or 3.
     pub version: u32,
     /// The issuer's name, as a complete DER sequence.
-    pub issuer: &'a [u8],
+    pub issuer: Bytes,
     /// The subject's name, as a complete DER sequence.
-    pub subject: &'a [u8],
+    pub subject: Bytes,
     /// The first and last second of validity, in Unix time.
     pub valid: (i64, i64),
     /// The public key and its algorithm, as a complete DER sequence.
-    pub key_info: &'a [u8],
+    pub key_info: Bytes,
     /// The public key's algorithm, as the contents of a DER sequence, without the tag and length.
-    pub key_algorithm: &'a [u8],
+    pub key_algorithm: Captured,
     /// The public key, without its algorithm.
-    pub key: &'a [u8],
+    pub key: Bytes,
     /// The CA flag of the basic constraints; `None` without that extension.
     pub is_authority: Option<bool>,
     /// The signature's algorithm: the content of its DER sequence, without the tag and length.
-    pub signature_algorithm: &'a [u8],
+    pub signature_algorithm: Captured,
     /// The signature.
-    pub signature: &'a [u8],
+    pub signature: Bytes,
 }
 
-impl<'a> Certificate<'a> {
+impl Certificate {
     /// Parses a certificate without verifying it.
     ///
     /// # Errors
     /// If the certificate is malformed.
-    pub fn parse(bytes: &'a [u8]) -> Result<Self, DerError> {
-        let mut outer = Der(bytes);
-        let mut parts = outer.sequence()?;
-        outer.end()?;
-        let signed = parts.expect(tag::SEQUENCE)?;
-        let signature_algorithm = parts.expect(tag::SEQUENCE)?;
-        let signature = parts.bits()?;
-        parts.end()?;
-
-        let mut fields = signed.items();
-        let version = match fields.optional(tag::context(0))? {
-            None => 1,
-            Some(version) => version.items().small()?.saturating_add(1),
-        };
-        if !(1..=3).contains(&version) {
-            return Err(DerError("unknown certificate version"));
+    pub fn parse(bytes: &[u8]) -> Result<Self, DerError> {
+        if der::decode(bytes, whole)?.len() != bytes.len() {
+            return Err(DerError("trailing data".into()));
         }
-        fields.expect(tag::INTEGER)?;
-        if fields.expect(tag::SEQUENCE)?.body != signature_algorithm.body {
-            return Err(DerError("conflicting signature algorithms in the certificate"));
-        }
-        let issuer = fields.expect(tag::SEQUENCE)?;
-        let mut validity = fields.sequence()?;
-        let valid = (seconds(validity.any()?)?, seconds(validity.any()?)?);
-        let subject = fields.expect(tag::SEQUENCE)?;
-        let key_info = fields.expect(tag::SEQUENCE)?;
-        let mut key_parts = key_info.items();
-        let key_algorithm = key_parts.expect(tag::SEQUENCE)?;
-        let key = key_parts.bits()?;
-        for number in [1, 2] {
-            fields.optional(tag::context_primitive(number))?;
-        }
-        let is_authority = match fields.optional(tag::context(3))? {
-            None => None,
-            Some(extensions) => basic_constraints(extensions.items().sequence()?)?,
-        };
-        fields.end()?;
-        Ok(Self {
-            signed: signed.whole,
-            version,
-            issuer: issuer.whole,
-            subject: subject.whole,
-            valid,
-            key_info: key_info.whole,
-            key_algorithm: key_algorithm.body,
-            key,
-            is_authority,
-            signature_algorithm: signature_algorithm.body,
-            signature,
+        let (signed, signature_algorithm, signature) =
+            der::decode_sequence(bytes, |parts| Ok((whole(parts)?, contents(parts)?, bits(parts)?)))?;
+        der::decode_sequence(&signed, |fields| {
+            let version = fields.take_opt_constructed_if(Tag::CTX_0, |version| version.take_u32())?;
+            let version = version.unwrap_or(0).saturating_add(1);
+            if version > 3 {
+                return Err(fields.content_err("unknown certificate version"));
+            }
+            // Like Java, accept any serial number.
+            der::primitive(fields, Tag::INTEGER)?;
+            if *contents(fields)? != *signature_algorithm {
+                return Err(fields.content_err("conflicting signature algorithms in the certificate"));
+            }
+            let issuer = whole(fields)?;
+            let valid = fields.take_sequence(|validity| Ok((time(validity)?, time(validity)?)))?;
+            let (subject, key_info) = (whole(fields)?, whole(fields)?);
+            let (key_algorithm, key) = der::decode_sequence(&key_info, |parts| Ok((contents(parts)?, bits(parts)?)))
+                .map_err(|error| fields.content_err(error.0))?;
+            for unique_id in [Tag::CTX_1, Tag::CTX_2] {
+                fields.take_opt_primitive_if(unique_id, |id| id.skip_all())?;
+            }
+            let is_authority = fields.take_opt_constructed_if(Tag::CTX_3, basic_constraints)?.flatten();
+            Ok(Self {
+                signed: signed.clone(),
+                version,
+                issuer,
+                subject,
+                valid,
+                key_info,
+                key_algorithm,
+                key,
+                is_authority,
+                signature_algorithm,
+                signature,
+            })
         })
     }
 
@@ -111,7 +106,7 @@ impl<'a> Certificate<'a> {
     /// # Errors
     /// If the subject is malformed.
     pub fn subject_text(&self) -> Result<String, DerError> {
-        rfc_2253(self.subject)
+        rfc_2253(&self.subject)
     }
 
     /// The common names in the certificate's subject.
@@ -119,58 +114,73 @@ impl<'a> Certificate<'a> {
     /// # Errors
     /// If the subject is malformed.
     pub fn common_names(&self) -> Result<Vec<String>, DerError> {
-        let mut names = Vec::new();
-        let mut parts = Der(self.subject).sequence()?;
-        while !parts.is_empty() {
-            let mut set = parts.expect(tag::SET)?.items();
-            while !set.is_empty() {
-                let mut attribute = set.sequence()?;
-                if attribute.expect(tag::OID)?.body == COMMON_NAME {
-                    names.extend(string(attribute.any()?));
-                }
-            }
-        }
-        Ok(names)
+        let attributes = name_parts(&self.subject)?.into_iter().flatten();
+        Ok(attributes
+            .filter(|(kind, _)| kind.as_ref() == COMMON_NAME)
+            .filter_map(|(_, value)| string(&value))
+            .collect())
     }
 }
 
-fn basic_constraints(mut extensions: Der<'_>) -> Result<Option<bool>, DerError> {
+/// Reads a sequence of a definite length, and returns its complete encoding.
+fn whole(reader: &mut Reader<'_>) -> Decoded<Bytes> {
+    reader.capture(|reader| reader.take_sequence(|fields| fields.skip_all())).map(Captured::into_bytes)
+}
+
+/// Reads a sequence, and returns its encoding without the tag and length.
+fn contents(reader: &mut Reader<'_>) -> Decoded<Captured> {
+    reader.take_sequence(der::rest)
+}
+
+/// Reads a bit string that must consist of whole bytes.
+fn bits(reader: &mut Reader<'_>) -> Decoded<Bytes> {
+    let bits = BitString::take_from(reader)?;
+    if bits.unused() == 0 { Ok(bits.octet_bytes()) } else { Err(reader.content_err("bit string is not byte-aligned")) }
+}
+
+/// Reads the extensions, and returns the CA flag of the basic constraints.
+fn basic_constraints(reader: &mut Reader<'_>) -> Decoded<Option<bool>> {
     let mut found = None;
-    while !extensions.is_empty() {
-        let mut extension = extensions.sequence()?;
-        let name = extension.expect(tag::OID)?.body;
-        extension.optional(tag::BOOLEAN)?;
-        let value = extension.expect(tag::OCTET_STRING)?.body;
-        if name == BASIC_CONSTRAINTS {
-            let is_authority = Der(value).sequence()?.optional(tag::BOOLEAN)?;
-            found = Some(is_authority.is_some_and(|flag| flag.body.iter().any(|byte| *byte != 0)));
-        }
-    }
+    reader.take_sequence(|extensions| {
+        der::sequences(extensions, |extension| {
+            let name = Oid::take_from(extension)?;
+            extension.take_opt_bool()?;
+            let value = der::primitive(extension, Tag::OCTET_STRING)?;
+            if name.as_ref() == BASIC_CONSTRAINTS {
+                let fields = der::decode_sequence(&value, |fields| Ok((fields.take_opt_bool()?, der::rest(fields)?)));
+                found = Some(fields.map_err(|error| extension.content_err(error.0))?.0 == Some(true));
+            }
+            Ok(())
+        })
+    })?;
     Ok(found)
 }
 
+fn time(reader: &mut Reader<'_>) -> Decoded<i64> {
+    reader.take_primitive(|tag, value| value.with_slice_all(|text| seconds(tag, text).ok_or("invalid date")))
+}
+
 /// Parses a time into seconds since 1970 (RFC 5280, 4.1.2.5).
-fn seconds(item: Item<'_>) -> Result<i64, DerError> {
-    const WRONG: DerError = DerError("invalid date");
-    let digits = item.body.strip_suffix(b"Z").ok_or(WRONG)?;
+fn seconds(tag: Tag, text: &[u8]) -> Option<i64> {
+    let digits = text.strip_suffix(b"Z")?;
     if !digits.iter().all(u8::is_ascii_digit) {
-        return Err(WRONG);
+        return None;
     }
     let two = |at: usize| i64::from(digits[at] - b'0') * 10 + i64::from(digits[at + 1] - b'0');
-    let (year, at) = match (item.tag, digits.len()) {
-        (tag::UTC_TIME, 12) => (two(0) + if two(0) < 50 { 2000 } else { 1900 }, 2),
-        (tag::GENERALIZED_TIME, 14) => (two(0) * 100 + two(2), 4),
-        _ => return Err(WRONG),
+    let (year, at) = match (tag, digits.len()) {
+        (Tag::UTC_TIME, 12) => (two(0) + if two(0) < 50 { 2000 } else { 1900 }, 2),
+        (Tag::GENERALIZED_TIME, 14) => (two(0) * 100 + two(2), 4),
+        _ => return None,
     };
     let (month, day, hour, minute, second) = (two(at), two(at + 2), two(at + 4), two(at + 6), two(at + 8));
     if !(1..=12).contains(&month) || !(1..=31).contains(&day) || hour > 23 || minute > 59 || second > 60 {
-        return Err(WRONG);
+        return None;
     }
     // Count days in the proleptic Gregorian calendar. Treat March as the first month of the year, so that the leap day
     // comes last.
     let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
     let days = year * 365 + year / 4 - year / 100 + year / 400 + (month * 153 + 2) / 5 + day - 719_469;
-    Ok((days * 86_400 + hour * 3600 + minute * 60 + second).min(FOREVER))
+    Some((days * 86_400 + hour * 3600 + minute * 60 + second).min(FOREVER))
 }
 
 /// The attribute types that have a keyword in RFC 2253. Java prints all others as numeric object identifiers.
@@ -186,65 +196,50 @@ const KEYWORDS: &[(&[u8], &str)] = &[
     (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 25], "DC"),
 ];
 
+/// A part of a distinguished name: one or more attributes, each with its type and its encoded value.
+type NamePart = Vec<(Oid, Captured)>;
+
+fn name_parts(name: &[u8]) -> Result<Vec<NamePart>, DerError> {
+    let part = |set: &mut Reader<'_>| {
+        let attributes = der::sequences(set, |attribute| Ok((Oid::take_from(attribute)?, attribute.capture_one()?)))?;
+        if attributes.is_empty() { Err(set.content_err("empty part of a name")) } else { Ok(attributes) }
+    };
+    der::decode_sequence(name, |parts| std::iter::from_fn(|| parts.take_opt_set(part).transpose()).collect())
+}
+
 /// Formats a distinguished name as Java does, with the last component first.
 pub fn rfc_2253(name: &[u8]) -> Result<String, DerError> {
-    let mut parts = Der(name).sequence()?;
-    let mut texts = Vec::new();
-    while !parts.is_empty() {
-        let mut set = parts.expect(tag::SET)?.items();
-        let mut text = String::new();
-        loop {
-            attribute(set.sequence()?, &mut text)?;
-            if set.is_empty() {
-                break;
-            }
-            text.push('+');
-        }
-        texts.push(text);
-    }
-    texts.reverse();
-    Ok(texts.join(","))
+    let part_text = |part: &NamePart| part.iter().map(attribute).collect::<Vec<_>>().join("+");
+    Ok(name_parts(name)?.iter().rev().map(part_text).collect::<Vec<_>>().join(","))
 }
 
-fn attribute(mut parts: Der<'_>, text: &mut String) -> Result<(), DerError> {
-    let kind = parts.expect(tag::OID)?.body;
-    let value = parts.any()?;
-    parts.end()?;
-    let keyword = KEYWORDS.iter().find(|(oid, _)| *oid == kind).map(|(_, keyword)| *keyword);
-    match (keyword, string(value)) {
-        (Some(keyword), Some(value)) => {
-            text.push_str(keyword);
-            text.push('=');
-            escape(&value, text);
-        }
-        (keyword, _) => {
-            match keyword {
-                Some(keyword) => text.push_str(keyword),
-                None => text.push_str(&oid_text(kind)),
-            }
-            text.push_str("=#");
-            for byte in value.whole {
-                text.push_str(&format!("{byte:02x}"));
-            }
+fn attribute((kind, value): &(Oid, Captured)) -> String {
+    let keyword = KEYWORDS.iter().find(|(oid, _)| *oid == kind.as_ref()).map(|(_, keyword)| *keyword);
+    let mut text = keyword.map_or_else(|| der::oid_text(kind.as_ref()), str::to_owned) + "=";
+    match keyword.and_then(|_| string(value)) {
+        Some(value) => escape(&value, &mut text),
+        None => {
+            text.push('#');
+            text.extend(value.iter().map(|byte| format!("{byte:02x}")));
         }
     }
-    Ok(())
+    text
 }
 
-/// Decodes a string item, or returns `None` for other types. Like Java, it reads every string type as UTF-8, even
-/// BMPString.
-fn string(value: Item<'_>) -> Option<String> {
-    let is_string = matches!(
-        value.tag,
-        tag::UTF8_STRING
-            | tag::PRINTABLE_STRING
-            | tag::T61_STRING
-            | tag::IA5_STRING
-            | tag::GENERAL_STRING
-            | tag::BMP_STRING
-            | tag::UNIVERSAL_STRING
-    );
-    is_string.then(|| String::from_utf8_lossy(value.body).into_owned())
+/// Decodes a string, or returns `None` for other types. Like Java, it reads every string type as UTF-8, even BMPString.
+fn string(value: &[u8]) -> Option<String> {
+    const STRINGS: [Tag; 7] = [
+        Tag::UTF8_STRING,
+        Tag::PRINTABLE_STRING,
+        Tag::TELETEX_STRING,
+        Tag::IA5_STRING,
+        Tag::GENERAL_STRING,
+        Tag::BMP_STRING,
+        Tag::UNIVERSAL_STRING,
+    ];
+    let (tag, text) =
+        der::decode(value, |reader| reader.take_primitive(|tag, text| Ok((tag, text.take_all()?)))).ok()?;
+    STRINGS.contains(&tag).then(|| String::from_utf8_lossy(&text).into_owned())
 }
 
 /// Escapes special characters and leading and trailing blanks (RFC 2253, 2.4).

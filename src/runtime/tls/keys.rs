@@ -6,6 +6,9 @@
 use std::fmt;
 use std::sync::Arc;
 
+use bcder::encode::{self, PrimitiveContent, Values};
+use bcder::{BitString, Mode, OctetString, Tag};
+use bytes::Bytes;
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::ring;
@@ -14,7 +17,7 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
 use super::certificate::Certificate;
-use super::der::{Der, oid_text, put, tag};
+use super::der::{self, Algorithm};
 use super::error::TlsError;
 
 const RSA: &str = "1.2.840.113549.1.1.1";
@@ -98,7 +101,7 @@ fn certified(Identity { key, chain }: Identity) -> Result<CertifiedKey, TlsError
     if let Some(kind) = unsupported_kind(&own) {
         return Err(TlsError::KeyKind(kind));
     }
-    let number = ec_number(&key).map(<[u8]>::to_vec);
+    let number = ec_number(&key);
     let is_curve = number.is_some();
     let key = number.map_or(key, |number| with_public_key(&number, &own));
     let stranger = || TlsError::Certificate("it belongs to another key".to_owned());
@@ -117,17 +120,20 @@ fn certified(Identity { key, chain }: Identity) -> Result<CertifiedKey, TlsError
 
 /// Checks whether the TLS library can sign with the type of key in this certificate. If it cannot, returns a
 /// description of that type, such as "a DSA key".
-fn unsupported_kind(own: &Certificate<'_>) -> Option<String> {
-    let mut algorithm = Der(own.key_algorithm);
-    let name = oid_text(algorithm.expect(tag::OID).ok()?.body);
+fn unsupported_kind(own: &Certificate) -> Option<String> {
+    let name = der::decode(&own.key_algorithm, der::oid).ok()?;
     match name.as_str() {
         ED25519 => None,
         RSA => {
-            let modulus = Der(own.key).sequence().ok()?.expect(tag::INTEGER).ok()?.body;
+            let (modulus, _) =
+                der::decode_sequence(&own.key, |key| Ok((der::primitive(key, Tag::INTEGER)?, der::rest(key)?))).ok()?;
             let bits = modulus.iter().skip_while(|byte| **byte == 0).count() * 8;
             (!RSA_BITS.contains(&bits)).then(|| format!("an RSA key of {bits} bits"))
         }
-        EC => match oid_text(algorithm.optional(tag::OID).ok()??.body).as_str() {
+        EC => match der::decode(&own.key_algorithm, |fields| der::oid(fields).and_then(|_| der::oid(fields)))
+            .ok()?
+            .as_str()
+        {
             SECP256R1 | SECP384R1 => None,
             SECP521R1 => Some("an EC key on the curve secp521r1 (P-521)".to_owned()),
             curve => Some(format!("an EC key on the curve {curve}")),
@@ -139,32 +145,35 @@ fn unsupported_kind(own: &Certificate<'_>) -> Option<String> {
 }
 
 /// The private scalar of an EC key; `None` for other kinds of keys.
-fn ec_number<'a>(key: &'a PrivateKeyDer<'_>) -> Option<&'a [u8]> {
+fn ec_number(key: &PrivateKeyDer<'_>) -> Option<Bytes> {
     let inner = match key {
-        PrivateKeyDer::Sec1(key) => key.secret_sec1_der(),
+        PrivateKeyDer::Sec1(key) => Bytes::copy_from_slice(key.secret_sec1_der()),
         PrivateKeyDer::Pkcs8(key) => {
-            let mut parts = Der(key.secret_pkcs8_der()).sequence().ok()?;
-            parts.small().ok()?;
-            let algorithm = parts.sequence().ok()?.expect(tag::OID).ok()?.body;
-            (oid_text(algorithm) == EC).then_some(parts.expect(tag::OCTET_STRING).ok()?.body)?
+            let fields = der::decode_sequence(key.secret_pkcs8_der(), |key| {
+                Ok((key.take_u32()?, Algorithm::read(key)?, der::octets(key)?, der::rest(key)?))
+            });
+            let (_version, algorithm, inner, _attributes) = fields.ok()?;
+            (algorithm.oid == EC).then_some(inner)?
         }
         _ => return None,
     };
-    let mut parts = Der(inner).sequence().ok()?;
-    parts.small().ok()?;
-    Some(parts.expect(tag::OCTET_STRING).ok()?.body)
+    let fields = der::decode_sequence(&inner, |key| Ok((key.take_u32()?, der::octets(key)?, der::rest(key)?)));
+    fields.ok().map(|(_version, number, _optional)| number)
 }
 
 /// Encodes an EC key (RFC 5208 and 5915) from its private scalar and the certificate's public key.
-fn with_public_key(number: &[u8], own: &Certificate<'_>) -> PrivateKeyDer<'static> {
+fn with_public_key(number: &[u8], own: &Certificate) -> PrivateKeyDer<'static> {
     // The scalar must be as long as one coordinate of the public key, so pad it with leading zeros. The public key
     // consists of a one-byte prefix and two coordinates, so `len / 2` is the length of one coordinate.
     let mut secret = vec![0; (own.key.len() / 2).saturating_sub(number.len())];
     secret.extend_from_slice(number);
-    let public = put(tag::BIT_STRING, &[&[0], own.key]);
-    let key = [put(tag::INTEGER, &[&[1]]), put(tag::OCTET_STRING, &[&secret]), put(tag::context(1), &[&public])];
-    let key = put(tag::SEQUENCE, &[&key.concat()]);
-    let algorithm = put(tag::SEQUENCE, &[own.key_algorithm]);
-    let whole = [put(tag::INTEGER, &[&[0]]), algorithm, put(tag::OCTET_STRING, &[&key])];
-    PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(put(tag::SEQUENCE, &[&whole.concat()])))
+    let public = BitString::encode_slice(&own.key, 0).explicit(Tag::CTX_1);
+    let key = encode::sequence((1_u8.encode(), OctetString::encode_slice(secret), public));
+    let whole = encode::sequence((
+        0_u8.encode(),
+        encode::sequence(&own.key_algorithm),
+        OctetString::encode_wrapped(Mode::Ber, key),
+    ));
+    // bcder writes BER with the shortest lengths, so the result is DER.
+    PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(whole.to_captured(Mode::Ber).to_vec()))
 }

@@ -9,7 +9,7 @@
 //! | [`session`] | encrypts and decrypts one connection |
 //! | [`trust`] | verifies certificates by Java's rules |
 //! | [`certificate`] | parses certificates and formats their subjects (RFC 2253) |
-//! | [`der`] | parses and writes DER, the encoding of certificates and keys |
+//! | [`der`] | helps to read DER, the encoding of certificates and keys |
 //!
 //! This module uses no sockets or files: `server` transfers the bytes, and `config` reads the key stores.
 

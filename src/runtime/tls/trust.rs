@@ -29,6 +29,8 @@ pub struct Trust {
     certificates: Vec<CertificateDer<'static>>,
     /// The certificates that may sign others.
     roots: Arc<RootCertStore>,
+    /// The same certificates, for signatures that webpki cannot verify.
+    issuers: Vec<Certificate>,
     /// The verifier for X.509 version 3 certificates. `None` if the trust store holds no CA.
     chains: Option<Arc<dyn ClientCertVerifier>>,
     hints: Vec<DistinguishedName>,
@@ -48,12 +50,13 @@ impl Trust {
         provider: Arc<CryptoProvider>,
     ) -> Result<Self, (usize, String)> {
         let mut roots = RootCertStore::empty();
-        let mut hints = Vec::new();
+        let (mut hints, mut issuers) = (Vec::new(), Vec::new());
         for (at, certificate) in certificates.iter().enumerate() {
             let parts = Certificate::parse(certificate).map_err(|error| (at, error.to_string()))?;
             hints.push(DistinguishedName::from(parts.subject.to_vec()));
             if parts.may_sign() {
                 roots.add(certificate.clone()).map_err(|error| (at, error.to_string()))?;
+                issuers.push(parts);
             }
         }
         let algorithms = provider.signature_verification_algorithms;
@@ -64,7 +67,7 @@ impl Trust {
             let builder = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider);
             Some(builder.build().map_err(|error| (0, error.to_string()))?)
         };
-        Ok(Self { certificates, roots, chains, hints, algorithms, is_mandatory })
+        Ok(Self { certificates, roots, issuers, chains, hints, algorithms, is_mandatory })
     }
 
     /// The CAs in the trust store.
@@ -98,24 +101,23 @@ impl Trust {
     }
 
     /// Whether a CA in the trust store signed this certificate directly.
-    fn is_signed_directly(&self, certificate: &Certificate<'_>) -> bool {
-        self.certificates.iter().filter_map(|issuer| Certificate::parse(issuer).ok()).any(|issuer| {
+    fn is_signed_directly(&self, certificate: &Certificate) -> bool {
+        self.issuers.iter().any(|issuer| {
             issuer.subject == certificate.issuer
-                && issuer.may_sign()
                 && self.is_signature(
-                    &issuer,
-                    certificate.signature_algorithm,
-                    certificate.signed,
-                    certificate.signature,
+                    issuer,
+                    &certificate.signature_algorithm,
+                    &certificate.signed,
+                    &certificate.signature,
                 )
         })
     }
 
-    fn is_signature(&self, by: &Certificate<'_>, algorithm: &[u8], message: &[u8], signature: &[u8]) -> bool {
+    fn is_signature(&self, by: &Certificate, algorithm: &[u8], message: &[u8], signature: &[u8]) -> bool {
         self.algorithms.all.iter().any(|candidate| {
             is_same(candidate.signature_alg_id(), algorithm)
-                && is_same(candidate.public_key_alg_id(), by.key_algorithm)
-                && candidate.verify_signature(by.key, message, signature).is_ok()
+                && is_same(candidate.public_key_alg_id(), &by.key_algorithm)
+                && candidate.verify_signature(&by.key, message, signature).is_ok()
         })
     }
 }
@@ -124,7 +126,7 @@ fn is_same(known: AlgorithmIdentifier, found: &[u8]) -> bool {
     known.as_ref() == found
 }
 
-fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<Certificate<'a>, Error> {
+fn parse(certificate: &CertificateDer<'_>) -> Result<Certificate, Error> {
     Certificate::parse(certificate).map_err(|_| Error::InvalidCertificate(CertificateError::BadEncoding))
 }
 
@@ -166,8 +168,8 @@ impl ClientCertVerifier for Trust {
             return Err(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme.into());
         };
         let is_good = candidates.iter().any(|candidate| {
-            is_same(candidate.public_key_alg_id(), parts.key_algorithm)
-                && candidate.verify_signature(parts.key, message, signed.signature()).is_ok()
+            is_same(candidate.public_key_alg_id(), &parts.key_algorithm)
+                && candidate.verify_signature(&parts.key, message, signed.signature()).is_ok()
         });
         if is_good { Ok(HandshakeSignatureValid::assertion()) } else { Err(CertificateError::BadSignature.into()) }
     }
@@ -182,7 +184,7 @@ impl ClientCertVerifier for Trust {
         if parts.version == 3 {
             return verify_tls13_signature(message, certificate, signed, &self.algorithms);
         }
-        let key = SubjectPublicKeyInfoDer::from(parts.key_info);
+        let key = SubjectPublicKeyInfoDer::from(&parts.key_info[..]);
         verify_tls13_signature_with_raw_key(message, &key, signed, &self.algorithms)
     }
 

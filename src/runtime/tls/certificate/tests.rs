@@ -40,11 +40,20 @@ fn version_and_ca_flag_are_parsed() {
 }
 
 #[test]
+fn odd_certificates_have_the_values_that_java_reads() {
+    let parse = |name| Certificate::parse(&certificate(name)).unwrap();
+    assert_eq!(parse("odd_boolean.pem").is_authority, Some(true));
+    let (start, end) = parse("odd_year_1.pem").valid;
+    assert!(start < 0 && end == FOREVER);
+}
+
+#[test]
 fn truncated_or_corrupted_certificates_cause_no_panic() {
     let bytes = certificate("client.pem");
     for len in 0..bytes.len() {
         assert!(Certificate::parse(&bytes[..len]).is_err());
     }
+    assert!(Certificate::parse(&[&bytes[..], &[0]].concat()).is_err());
     for at in 0..bytes.len() {
         for bit in 0..8 {
             let mut changed = bytes.clone();
@@ -58,17 +67,16 @@ fn truncated_or_corrupted_certificates_cause_no_panic() {
 
 #[test]
 fn dates() {
-    let item = |tag, body| seconds(Item { tag, body, whole: body });
-    assert_eq!(item(tag::UTC_TIME, b"700101000000Z"), Ok(0));
-    assert_eq!(item(tag::UTC_TIME, b"240229235959Z"), Ok(1_709_251_199));
-    assert_eq!(item(tag::UTC_TIME, b"491231235959Z"), Ok(2_524_607_999));
-    assert_eq!(item(tag::UTC_TIME, b"500101000000Z"), Ok(-631_152_000));
-    assert_eq!(item(tag::GENERALIZED_TIME, b"20500101000000Z"), Ok(2_524_608_000));
-    assert_eq!(item(tag::GENERALIZED_TIME, b"99991231235959Z"), Ok(FOREVER));
+    assert_eq!(seconds(Tag::UTC_TIME, b"700101000000Z"), Some(0));
+    assert_eq!(seconds(Tag::UTC_TIME, b"240229235959Z"), Some(1_709_251_199));
+    assert_eq!(seconds(Tag::UTC_TIME, b"491231235959Z"), Some(2_524_607_999));
+    assert_eq!(seconds(Tag::UTC_TIME, b"500101000000Z"), Some(-631_152_000));
+    assert_eq!(seconds(Tag::GENERALIZED_TIME, b"20500101000000Z"), Some(2_524_608_000));
+    assert_eq!(seconds(Tag::GENERALIZED_TIME, b"99991231235959Z"), Some(FOREVER));
     for wrong in [&b""[..], b"Z", b"7001010000Z", b"700101000000", b"701301000000Z", b"7001010000x0Z"] {
-        assert!(item(tag::UTC_TIME, wrong).is_err(), "{wrong:?}");
+        assert!(seconds(Tag::UTC_TIME, wrong).is_none(), "{wrong:?}");
     }
-    assert!(item(tag::INTEGER, b"700101000000Z").is_err());
+    assert!(seconds(Tag::INTEGER, b"700101000000Z").is_none());
 }
 
 #[test]

@@ -16,14 +16,14 @@
 
 use rustls::pki_types::CertificateDer;
 use sha1::{Digest, Sha1};
-use zoo_runtime::tls::der::{Der, tag};
+use zoo_runtime::tls::der::{self, Algorithm};
 
 use super::{Purpose, Store, StoreError};
 
 const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 
-/// The OID of the JKS key encryption algorithm, 1.3.6.1.4.1.42.2.17.1.1.
-const KEY_PROTECTOR: &[u8] = &[0x2b, 0x06, 0x01, 0x04, 0x01, 0x2a, 0x02, 0x11, 0x01, 0x01];
+/// The OID of the JKS key encryption algorithm.
+const KEY_PROTECTOR: &str = "1.3.6.1.4.1.42.2.17.1.1";
 
 /// Length in bytes of a SHA-1 hash, and of a salt.
 const HASH_LEN: usize = 20;
@@ -73,12 +73,10 @@ pub(super) fn decode(bytes: &[u8], password: &str, purpose: Purpose) -> Result<S
 
 /// Decrypts a key to PKCS#8.
 fn unprotect(protected: &[u8], secret: &[u8]) -> Result<Vec<u8>, StoreError> {
-    let mut parts = Der(protected).sequence()?;
-    let algorithm = parts.sequence()?.expect(tag::OID)?.body;
-    if algorithm != KEY_PROTECTOR {
-        return Err(StoreError::Cipher(zoo_runtime::tls::der::oid_text(algorithm)));
+    let (algorithm, body) = der::decode_sequence(protected, |key| Ok((Algorithm::read(key)?, der::octets(key)?)))?;
+    if algorithm.oid != KEY_PROTECTOR {
+        return Err(StoreError::Cipher(algorithm.oid));
     }
-    let body = parts.expect(tag::OCTET_STRING)?.body;
     let split = body
         .split_first_chunk::<HASH_LEN>()
         .and_then(|(salt, rest)| rest.split_last_chunk::<HASH_LEN>().map(|(key, hash)| (salt, key, hash)));

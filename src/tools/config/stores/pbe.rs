@@ -6,7 +6,7 @@ use aes::cipher::{BlockDecryptMut, KeyIvInit};
 use hmac::{Hmac, Mac};
 use sha1::{Digest, Sha1};
 use sha2::{Sha224, Sha256, Sha384, Sha512};
-use zoo_runtime::tls::der::{Der, DerError, oid_text, tag};
+use zoo_runtime::tls::der::{self, Algorithm};
 
 use super::StoreError;
 
@@ -17,16 +17,15 @@ const ROUNDS_MAX: u32 = 10_000_000;
 const PBES2: &str = "1.2.840.113549.1.5.13";
 const PBKDF2: &str = "1.2.840.113549.1.5.12";
 
-/// Decrypts `data`. `algorithm` is the content of the ASN.1 AlgorithmIdentifier: the scheme's OID and its parameters.
-pub(super) fn decrypt(mut algorithm: Der<'_>, password: &str, data: &[u8]) -> Result<Vec<u8>, StoreError> {
-    let name = oid_text(algorithm.expect(tag::OID)?.body);
-    let mut parameters = algorithm.sequence()?;
+/// Decrypts `data`.
+pub(super) fn decrypt(algorithm: Algorithm, password: &str, data: &[u8]) -> Result<Vec<u8>, StoreError> {
+    let Algorithm { oid: name, parameters } = algorithm;
     if name == PBES2 {
-        return pbes2(parameters, password, data);
+        return pbes2(&parameters, password, data);
     }
-    let salt = parameters.expect(tag::OCTET_STRING)?.body;
-    let rounds = rounds(&mut parameters)?;
-    let derive = |purpose, len| derive::<Sha1>(&bmp(password), salt, rounds, purpose, len, 64);
+    let (salt, rounds) = der::decode_sequence(&parameters, |fields| Ok((der::octets(fields)?, fields.take_u32()?)))?;
+    check_rounds(rounds)?;
+    let derive = |purpose, len| derive::<Sha1>(&bmp(password), &salt, rounds, purpose, len, 64);
     let cipher = match name.as_str() {
         "1.2.840.113549.1.12.1.3" => Cipher::TripleDes,
         "1.2.840.113549.1.12.1.4" => {
@@ -42,33 +41,25 @@ pub(super) fn decrypt(mut algorithm: Der<'_>, password: &str, data: &[u8]) -> Re
     cipher.decrypt(&derive(KEY, cipher.key_len()), &derive(IV, 8), data)
 }
 
-fn rounds(parameters: &mut Der<'_>) -> Result<u32, StoreError> {
-    match parameters.small()? {
-        rounds @ 1..=ROUNDS_MAX => Ok(rounds),
-        _ => Err(StoreError::Malformed("iteration count out of range")),
-    }
+fn check_rounds(rounds: u32) -> Result<(), StoreError> {
+    if (1..=ROUNDS_MAX).contains(&rounds) { Ok(()) } else { Err(StoreError::Malformed("iteration count out of range")) }
 }
 
-fn pbes2(mut parameters: Der<'_>, password: &str, data: &[u8]) -> Result<Vec<u8>, StoreError> {
-    let mut derivation = parameters.sequence()?;
-    let name = oid_text(derivation.expect(tag::OID)?.body);
-    if name != PBKDF2 {
-        return Err(StoreError::Cipher(name));
+fn pbes2(parameters: &[u8], password: &str, data: &[u8]) -> Result<Vec<u8>, StoreError> {
+    let (derivation, Algorithm { oid: name, parameters: iv }) =
+        der::decode_sequence(parameters, |fields| Ok((Algorithm::read(fields)?, Algorithm::read(fields)?)))?;
+    if derivation.oid != PBKDF2 {
+        return Err(StoreError::Cipher(derivation.oid));
     }
-    let mut pbkdf2 = derivation.sequence()?;
-    let salt = pbkdf2.expect(tag::OCTET_STRING)?.body;
-    let rounds = rounds(&mut pbkdf2)?;
-    if pbkdf2.peek() == Some(tag::INTEGER) {
+    let (salt, rounds, prf) = der::decode_sequence(&derivation.parameters, |fields| {
+        let (salt, rounds) = (der::octets(fields)?, fields.take_u32()?);
         // Skip the key length, which the cipher implies.
-        pbkdf2.small()?;
-    }
-    let prf = match pbkdf2.optional(tag::SEQUENCE)? {
-        None => "1.2.840.113549.2.7".to_owned(),
-        Some(prf) => oid_text(prf.items().expect(tag::OID)?.body),
-    };
+        fields.take_opt_u32()?;
+        Ok((salt, rounds, fields.take_opt_sequence(Algorithm::read_fields)?))
+    })?;
+    check_rounds(rounds)?;
+    let prf = prf.map_or_else(|| "1.2.840.113549.2.7".to_owned(), |prf| prf.oid);
 
-    let mut scheme = parameters.sequence()?;
-    let name = oid_text(scheme.expect(tag::OID)?.body);
     let cipher = match name.as_str() {
         "2.16.840.1.101.3.4.1.2" => Cipher::Aes(128),
         "2.16.840.1.101.3.4.1.22" => Cipher::Aes(192),
@@ -76,19 +67,19 @@ fn pbes2(mut parameters: Der<'_>, password: &str, data: &[u8]) -> Result<Vec<u8>
         "1.2.840.113549.3.7" => Cipher::TripleDes,
         _ => return Err(StoreError::Cipher(name)),
     };
-    let iv = scheme.expect(tag::OCTET_STRING)?.body;
+    let iv = der::decode(&iv, der::octets)?;
 
     let mut key = vec![0; cipher.key_len()];
     let password = password.as_bytes();
     match prf.as_str() {
-        "1.2.840.113549.2.7" => pbkdf2::pbkdf2_hmac::<Sha1>(password, salt, rounds, &mut key),
-        "1.2.840.113549.2.8" => pbkdf2::pbkdf2_hmac::<Sha224>(password, salt, rounds, &mut key),
-        "1.2.840.113549.2.9" => pbkdf2::pbkdf2_hmac::<Sha256>(password, salt, rounds, &mut key),
-        "1.2.840.113549.2.10" => pbkdf2::pbkdf2_hmac::<Sha384>(password, salt, rounds, &mut key),
-        "1.2.840.113549.2.11" => pbkdf2::pbkdf2_hmac::<Sha512>(password, salt, rounds, &mut key),
+        "1.2.840.113549.2.7" => pbkdf2::pbkdf2_hmac::<Sha1>(password, &salt, rounds, &mut key),
+        "1.2.840.113549.2.8" => pbkdf2::pbkdf2_hmac::<Sha224>(password, &salt, rounds, &mut key),
+        "1.2.840.113549.2.9" => pbkdf2::pbkdf2_hmac::<Sha256>(password, &salt, rounds, &mut key),
+        "1.2.840.113549.2.10" => pbkdf2::pbkdf2_hmac::<Sha384>(password, &salt, rounds, &mut key),
+        "1.2.840.113549.2.11" => pbkdf2::pbkdf2_hmac::<Sha512>(password, &salt, rounds, &mut key),
         _ => return Err(StoreError::Cipher(prf)),
     }
-    cipher.decrypt(&key, iv, data)
+    cipher.decrypt(&key, &iv, data)
 }
 
 #[derive(Clone, Copy)]
@@ -171,12 +162,12 @@ fn derive<D: Digest>(password: &[u8], salt: &[u8], rounds: u32, purpose: u8, len
 }
 
 /// Verifies the MAC of `content`. `mac` holds the fields of the file's MacData structure (PKCS#12).
-pub(super) fn check_mac(mut mac: Der<'_>, password: &str, content: &[u8]) -> Result<(), StoreError> {
-    let mut digest = mac.sequence()?;
-    let algorithm = oid_text(digest.sequence()?.expect(tag::OID)?.body);
-    let expected = digest.expect(tag::OCTET_STRING)?.body;
-    let salt = mac.expect(tag::OCTET_STRING)?.body;
-    let rounds = if mac.is_empty() { 1 } else { rounds(&mut mac)? };
+pub(super) fn check_mac(mac: &[u8], password: &str, content: &[u8]) -> Result<(), StoreError> {
+    let ((algorithm, expected), salt, rounds) = der::decode(mac, |fields| {
+        let digest = fields.take_sequence(|digest| Ok((Algorithm::read(digest)?.oid, der::octets(digest)?)))?;
+        Ok((digest, der::octets(fields)?, fields.take_opt_u32()?.unwrap_or(1)))
+    })?;
+    check_rounds(rounds)?;
     let mut passwords = vec![bmp(password)];
     if password.is_empty() {
         // Some tools encode an empty password without the terminating zero, so try that form too.
@@ -185,9 +176,9 @@ pub(super) fn check_mac(mut mac: Der<'_>, password: &str, content: &[u8]) -> Res
     for password in passwords {
         macro_rules! verified {
             ($hash:ty, $len:literal, $block:literal) => {{
-                let key = derive::<$hash>(&password, salt, rounds, MAC, $len, $block);
+                let key = derive::<$hash>(&password, &salt, rounds, MAC, $len, $block);
                 let mac = Hmac::<$hash>::new_from_slice(&key).expect("HMAC takes keys of any length");
-                mac.chain_update(content).verify_slice(expected).is_ok()
+                mac.chain_update(content).verify_slice(&expected).is_ok()
             }};
         }
         let is_right = match algorithm.as_str() {
@@ -207,11 +198,9 @@ pub(super) fn check_mac(mut mac: Der<'_>, password: &str, content: &[u8]) -> Res
 
 /// Decrypts an EncryptedPrivateKeyInfo to PKCS#8.
 pub(super) fn decrypt_key(encrypted: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
-    let mut parts = Der(encrypted).sequence()?;
-    let algorithm = parts.sequence()?;
-    let data = parts.expect(tag::OCTET_STRING)?.body;
-    let key = decrypt(algorithm, password, data)?;
+    let (algorithm, data) = der::decode_sequence(encrypted, |key| Ok((Algorithm::read(key)?, der::octets(key)?)))?;
+    let key = decrypt(algorithm, password, &data)?;
     // Reject a result that does not look like a key, because a wrong password may produce valid padding by chance.
-    let is_one = Der(&key).sequence().and_then(|mut key| key.small());
-    is_one.map(|_| key).map_err(|DerError(_)| StoreError::Password)
+    let fields = der::decode_sequence(&key, |key| Ok((key.take_u32()?, der::rest(key)?)));
+    fields.map(|_| key).map_err(|_| StoreError::Password)
 }

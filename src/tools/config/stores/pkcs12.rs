@@ -1,9 +1,11 @@
 //! Reads key stores and trust stores in the PKCS#12 format (RFC 7292), including Java's attribute that marks a
 //! certificate as trusted.
 
+use bcder::{Captured, OctetString, Tag};
+use bytes::Bytes;
 use rustls::pki_types::CertificateDer;
 use zoo_runtime::tls::certificate::Certificate;
-use zoo_runtime::tls::der::{Der, oid_text, tag};
+use zoo_runtime::tls::der::{self, Algorithm, Decoded, Reader};
 
 use super::{Purpose, Store, StoreError, pbe};
 
@@ -27,86 +29,90 @@ struct Bags {
 struct KeyBag {
     /// The unencrypted private key, or `None` if the file is read as a trust store.
     key: Option<Vec<u8>>,
-    id: Option<Vec<u8>>,
+    id: Option<Bytes>,
 }
 
 struct CertificateBag {
     certificate: CertificateDer<'static>,
-    id: Option<Vec<u8>>,
+    id: Option<Bytes>,
     is_trusted: bool,
 }
 
 pub(super) fn decode(bytes: &[u8], password: &str, purpose: Purpose) -> Result<Store, StoreError> {
-    let mut file = Der(bytes).sequence()?;
-    if file.small()? != 3 {
+    let (version, (kind, content), mac) = der::decode_sequence(bytes, |file| {
+        Ok((file.take_u32()?, file.take_sequence(typed_value)?, file.take_opt_sequence(der::rest)?))
+    })?;
+    if version != 3 {
         return Err(StoreError::Malformed("unknown version"));
     }
-    let safe = data_of(file.sequence()?)?;
+    if kind != DATA {
+        return Err(StoreError::Malformed("it is signed, not protected by a password"));
+    }
+    let safe = der::decode(&content, der::octets)?;
     // Java also accepts a file without a MAC. Such a file is protected from tampering only by its file permissions.
-    if let Some(mac) = file.optional(tag::SEQUENCE)? {
-        pbe::check_mac(mac.items(), password, safe)?;
+    if let Some(mac) = mac {
+        pbe::check_mac(&mac, password, &safe)?;
     }
     let mut bags = Bags::default();
-    let mut contents = Der(safe).sequence()?;
-    while !contents.is_empty() {
-        let content = contents.sequence()?;
-        let mut kind = content;
-        match oid_text(kind.expect(tag::OID)?.body).as_str() {
-            DATA => bags.read(data_of(content)?, password, purpose)?,
+    for (kind, content) in der::decode_sequence(&safe, |contents| der::sequences(contents, typed_value))? {
+        match kind.as_str() {
+            DATA => bags.read(&der::decode(&content, der::octets)?, password, purpose)?,
             ENCRYPTED_DATA => {
-                let mut encrypted = kind.expect(tag::context(0))?.items().sequence()?;
-                encrypted.small()?;
-                let mut info = encrypted.sequence()?;
-                info.expect(tag::OID)?;
-                let algorithm = info.sequence()?;
-                let hidden = info.expect(tag::context_primitive(0))?.body;
-                bags.read(&pbe::decrypt(algorithm, password, hidden)?, password, purpose)?;
+                let (algorithm, hidden) = der::decode_sequence(&content, encrypted_data)?;
+                bags.read(&pbe::decrypt(algorithm, password, &hidden)?, password, purpose)?;
             }
-            other => return Err(StoreError::Cipher(other.to_owned())),
+            _ => return Err(StoreError::Cipher(kind)),
         }
     }
     Ok(bags.into_store())
 }
 
-/// The payload of an unencrypted ContentInfo.
-fn data_of(mut content: Der<'_>) -> Result<&[u8], StoreError> {
-    if oid_text(content.expect(tag::OID)?.body) != DATA {
-        return Err(StoreError::Malformed("it is signed, not protected by a password"));
-    }
-    Ok(content.expect(tag::context(0))?.items().expect(tag::OCTET_STRING)?.body)
+/// Reads an object identifier and the value whose type it names. A ContentInfo and a bag both start like this.
+fn typed_value(fields: &mut Reader<'_>) -> Decoded<(String, Captured)> {
+    Ok((der::oid(fields)?, fields.take_constructed_if(Tag::CTX_0, der::rest)?))
+}
+
+/// Reads the fields of an EncryptedData (RFC 5652, section 8), and returns its algorithm and ciphertext.
+fn encrypted_data(fields: &mut Reader<'_>) -> Decoded<(Algorithm, Bytes)> {
+    let _version = fields.take_u32()?;
+    let content = fields.take_sequence(|info| {
+        der::oid(info)?;
+        Ok((Algorithm::read(info)?, info.take_value_if(Tag::CTX_0, OctetString::from_content)?.into_bytes()))
+    })?;
+    let _attributes = der::rest(fields)?;
+    Ok(content)
+}
+
+/// Reads a bag's attributes, and returns its key id and whether it is trusted.
+fn attributes(set: &mut Reader<'_>) -> Decoded<(Option<Bytes>, bool)> {
+    let (mut id, mut is_trusted) = (None, false);
+    der::sequences(set, |attribute| {
+        let name = der::oid(attribute)?;
+        is_trusted |= name == TRUSTED_KEY_USAGE;
+        attribute.take_set(|values| {
+            if name == LOCAL_KEY_ID {
+                id = Some(der::octets(values)?);
+            }
+            der::rest(values)
+        })
+    })?;
+    Ok((id, is_trusted))
 }
 
 impl Bags {
     fn read(&mut self, safe: &[u8], password: &str, purpose: Purpose) -> Result<(), StoreError> {
-        let mut bags = Der(safe).sequence()?;
-        while !bags.is_empty() {
-            let mut bag = bags.sequence()?;
-            let kind = oid_text(bag.expect(tag::OID)?.body);
-            let mut value = bag.expect(tag::context(0))?.items();
-            let (mut id, mut is_trusted) = (None, false);
-            let mut attributes = bag.optional(tag::SET)?.map_or(Der(&[]), |attributes| attributes.items());
-            while !attributes.is_empty() {
-                let mut attribute = attributes.sequence()?;
-                let name = oid_text(attribute.expect(tag::OID)?.body);
-                let mut values = attribute.expect(tag::SET)?.items();
-                match name.as_str() {
-                    LOCAL_KEY_ID => id = Some(values.expect(tag::OCTET_STRING)?.body.to_vec()),
-                    TRUSTED_KEY_USAGE => is_trusted = true,
-                    _ => {}
-                }
-            }
+        let bag = |bag: &mut Reader<'_>| Ok((typed_value(bag)?, bag.take_opt_set(attributes)?.unwrap_or_default()));
+        for ((kind, value), (id, is_trusted)) in der::decode_sequence(safe, |bags| der::sequences(bags, bag))? {
             match kind.as_str() {
                 KEY_BAG | SHROUDED_KEY_BAG if purpose == Purpose::Trust => self.keys.push(KeyBag { key: None, id }),
-                KEY_BAG => self.keys.push(KeyBag { key: Some(value.any()?.whole.to_vec()), id }),
-                SHROUDED_KEY_BAG => {
-                    let key = pbe::decrypt_key(value.any()?.whole, password)?;
-                    self.keys.push(KeyBag { key: Some(key), id });
+                KEY_BAG => {
+                    self.keys.push(KeyBag { key: Some(der::decode(&value, |key| key.capture_one())?.to_vec()), id })
                 }
+                SHROUDED_KEY_BAG => self.keys.push(KeyBag { key: Some(pbe::decrypt_key(&value, password)?), id }),
                 CERTIFICATE_BAG => {
-                    let mut parts = value.sequence()?;
-                    if oid_text(parts.expect(tag::OID)?.body) == X509_CERTIFICATE {
-                        let bytes = parts.expect(tag::context(0))?.items().expect(tag::OCTET_STRING)?.body;
-                        let certificate = CertificateDer::from(bytes.to_vec());
+                    let (format, bytes) = der::decode_sequence(&value, typed_value)?;
+                    if format == X509_CERTIFICATE {
+                        let certificate = CertificateDer::from(der::decode(&bytes, der::octets)?.to_vec());
                         self.certificates.push(CertificateBag { certificate, id, is_trusted });
                     }
                 }

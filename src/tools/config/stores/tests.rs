@@ -99,6 +99,20 @@ fn corrupted_store_is_an_error_and_never_a_panic() {
     assert!(matches!(decode(open, StoreType::Pem, "", Purpose::Trust), Err(StoreError::Malformed(_))));
 }
 
+/// Java also reads BER, which Bouncy Castle writes.
+#[test]
+fn a_store_with_indefinite_lengths_and_split_strings_loads() {
+    // The file starts with four headers of four bytes each, its version and the content type.
+    let whole = file("server.p12");
+    let (version, kind) = (&whole[4..7], &whole[11..22]);
+    let (safe, mac) = whole[30..].split_at(usize::from(u16::from_be_bytes([whole[28], whole[29]])));
+    let indefinite = |tag: u8, parts: &[&[u8]]| [&[tag, 0x80][..], &parts.concat(), &[0, 0]].concat();
+    let pieces: Vec<u8> = safe.chunks(100).flat_map(|piece| [&[4, piece.len() as u8], piece].concat()).collect();
+    let content = indefinite(0x30, &[kind, &indefinite(0xa0, &[&indefinite(0x24, &[&pieces])])]);
+    let store = decode(&indefinite(0x30, &[version, &content, mac]), StoreType::Pkcs12, PASSWORD, Purpose::Keys);
+    assert_eq!(store.unwrap().keys[0].key.secret_der(), pem("server.pem").keys[0].key.secret_der());
+}
+
 #[test]
 fn store_type_comes_from_the_setting_or_the_file_extension() {
     assert_eq!(StoreType::of(Some("pkcs12"), "a.jks"), Ok(StoreType::Pkcs12));
