@@ -226,16 +226,16 @@ fn attribute((kind, value): &(Oid, Captured)) -> String {
     text
 }
 
-/// Decodes a string, or returns `None` for other types. Like Java, it reads every string type as UTF-8, even BMPString.
+/// Decodes a string, or returns `None` for other types. Like Java, it reads BMPString as UTF-8, and does not count
+/// UniversalString as a string.
 fn string(value: &[u8]) -> Option<String> {
-    const STRINGS: [Tag; 7] = [
+    const STRINGS: [Tag; 6] = [
         Tag::UTF8_STRING,
         Tag::PRINTABLE_STRING,
         Tag::TELETEX_STRING,
         Tag::IA5_STRING,
         Tag::GENERAL_STRING,
         Tag::BMP_STRING,
-        Tag::UNIVERSAL_STRING,
     ];
     let (tag, text) =
         der::decode(value, |reader| reader.take_primitive(|tag, text| Ok((tag, text.take_all()?)))).ok()?;
