@@ -58,7 +58,7 @@ mod world;
 use std::io::Write;
 
 use plan::{Plan, Sabotage};
-use runner::{Tally, env_number, run_seeds};
+use runner::{env_number, run_seeds};
 
 /// The default number of seeds.
 const SEEDS: u64 = if cfg!(debug_assertions) { 60 } else { 2_000 };
@@ -110,6 +110,19 @@ fn the_same_seed_gives_the_same_run() {
     }
 }
 
+/// A seed with which the checkers once detected `sabotage`. Trying it first saves the search.
+fn known_seed(sabotage: Sabotage, checks_disks: bool) -> u64 {
+    match (sabotage, checks_disks) {
+        (Sabotage::AckBeforeSync, false) => 18,
+        (Sabotage::EpochBeforeHistory, false) => 37,
+        (Sabotage::CommitWithoutQuorum, false) => 1,
+        (Sabotage::SkippedTruncation, _) => 33,
+        (Sabotage::EndlessLease, _) => 136,
+        (Sabotage::UnsavedConfiguration, _) => 2,
+        _ => 0,
+    }
+}
+
 #[test]
 fn every_sabotage_is_found_out() {
     let mut missed = Vec::new();
@@ -118,12 +131,11 @@ fn every_sabotage_is_found_out() {
     for checks_disks in [true, false] {
         for sabotage in Sabotage::ALL {
             let plan = |seed| Plan { checks_disks, ..Plan::of(seed, Some(sabotage)) };
-            let tally: Tally = run_seeds(0..SABOTAGE_SEEDS, plan, 1);
+            let search = |seeds| run_seeds(seeds, plan, 1).found.into_iter().next();
+            let known = known_seed(sabotage, checks_disks);
             let by = if checks_disks { "" } else { " without a look at the disks" };
-            match tally.found.first() {
-                Some((seed, violation)) => {
-                    say(&format!("FIGURE sabotage {sabotage:?}{by}: found by seed {seed}: {violation}"));
-                }
+            match search(known..known + 1).or_else(|| search(0..SABOTAGE_SEEDS)) {
+                Some((seed, violation)) => println!("{sabotage:?}{by}: found by seed {seed}: {violation}"),
                 None => missed.push((sabotage, checks_disks)),
             }
         }
