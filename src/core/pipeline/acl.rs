@@ -39,7 +39,7 @@ pub fn grants_all_by_name(entry: &AclEntry, identities: &[Id<'_>], options: &Opt
         Some(scheme) => scheme.allowed(entry, &id.id, options),
         None => Perms(0),
     };
-    let all = identities.iter().map(granted).fold(Perms(0), Perms::and);
+    let all = identities.iter().map(granted).fold(Perms(0), |all, perms| all | perms);
     (all | Perms::ALL) == all
 }
 

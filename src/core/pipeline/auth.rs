@@ -209,7 +209,7 @@ impl Scheme {
             Self::Sasl if id == "super" => entry.of_scheme("sasl"),
             Self::Sasl => {
                 let to_any = options.any_sasl_user.as_deref().map_or(Perms(0), |any| entry.of_name("sasl", any));
-                entry.of_name("sasl", id).and(to_any)
+                entry.of_name("sasl", id) | to_any
             }
             Self::X509 if options.x509_super_user.as_deref() == Some(id) => entry.of_scheme("x509"),
             Self::X509 => entry.of_name("x509", id),

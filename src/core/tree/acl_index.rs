@@ -80,7 +80,7 @@ fn united<T>(mut entries: Vec<(T, Perms)>, is_same: impl Fn(&T, &T) -> bool) -> 
     entries.dedup_by(|next, kept| {
         let is_same = is_same(&next.0, &kept.0);
         if is_same {
-            kept.1 = kept.1.and(next.1);
+            kept.1 = kept.1 | next.1;
         }
         is_same
     });

@@ -32,6 +32,9 @@ pub struct Poller {
     events: Vec<Event>,
 }
 
+// SAFETY: only `Event` is not `Send`, because its data can be a pointer. Here it is always a number.
+unsafe impl Send for Poller {}
+
 /// The readiness of one socket.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ready {

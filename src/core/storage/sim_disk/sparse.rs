@@ -104,13 +104,13 @@ impl Sparse {
 
 #[cfg(test)]
 mod tests {
-    use super::super::draw;
     use super::*;
+    use crate::random::Random;
 
     #[test]
     fn a_sparse_file_behaves_like_a_vector_and_copies_are_independent() {
-        let mut random = 7;
-        let mut below = |bound: usize| draw(&mut random) as usize % bound;
+        let mut random = Random::xorshift(7);
+        let mut below = |bound: usize| random.index(bound);
         let (mut sparse, mut plain) = (Sparse::default(), Vec::new());
         for _ in 0..5000 {
             let (copy, before) = (sparse.clone(), plain.clone());
