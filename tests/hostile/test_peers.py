@@ -27,7 +27,7 @@ def packet(kind, zxid, data=None, identities=None):
 
 def learner_info(server, protocol=PROTOCOL, config=0):
     """Announces support for the session key. For a server without it, the leader would make all clients reconnect."""
-    return (i64(server) + i32(protocol) + i64(config)).ljust(32, b"\0") + b"key1\1"
+    return i64(server) + i32(protocol) + i64(config) + b"zooc" + i32(0b11000)
 
 
 def notification(state, leader, zxid, election_epoch, epoch, config=b""):

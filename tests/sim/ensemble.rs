@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use zoo_core::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};
+use zoo_core::ids::{Epoch, ServerId, SessionId, Zxid};
 use zoo_core::pipeline::CONFIG_PATH;
 use zoo_core::quorum::{ChangeRules, Membership};
 use zoo_core::replica::EnsembleOptions;
@@ -276,7 +276,7 @@ impl World {
         let mut random = Random::new(self.plan.seed ^ self.now);
         let member = server_id((leader + 1 + random.index(self.servers.len() - 1)) % self.servers.len());
         let accepted = if random.one_in(2) { i32::MAX as u32 - 2 } else { random.below(1 << 16) as u32 };
-        let info = LearnerInfo::to_bytes(member, 0, HistoryId::UNKNOWN);
+        let info = LearnerInfo::apache(member, 0).to_bytes();
         let mut bytes = Vec::new();
         QuorumPacket::with_data(PacketType::FOLLOWERINFO, Zxid::new(Epoch(accepted), 0), info).encode(&mut bytes);
         let Some(process) = self.process(leader) else { return };

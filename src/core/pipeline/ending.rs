@@ -2,7 +2,7 @@
 //! can run in between. This procedure is called a "long end".
 //!
 //! 1. A `createSession` for the same session with the timeout [`ENDING_MS`] marks it as closing. A new leader expires
-//!    such a session at once. Apache's servers and earlier releases of this server do not recognize the mark. If the
+//!    such a session at once. Apache's servers do not recognize the mark. If the
 //!    client reconnected, they would keep the session although some of its ephemerals are gone. While such a server may
 //!    become leader, long ends are therefore not used, and every session is closed in one transaction.
 //! 2. A series of `multi`s deletes the ephemerals. Each deletes a [limited number](super::Options::ending_step).

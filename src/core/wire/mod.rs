@@ -8,11 +8,11 @@
 //! length is empty, and invalid UTF-8 reads as U+FFFD (which no valid path contains).
 
 pub mod acl;
+pub mod capabilities;
 pub mod connect;
 pub mod create_mode;
 pub mod election;
 pub mod error_code;
-pub mod handover;
 pub mod header;
 pub mod jute;
 pub mod multi;
@@ -23,6 +23,5 @@ pub mod request;
 pub mod response;
 pub mod session_key;
 pub mod stat;
-pub mod state_summary;
 pub mod txn;
 pub mod watch_event;

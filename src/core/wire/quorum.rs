@@ -17,14 +17,11 @@ use std::fmt;
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::acl::Id;
+use super::capabilities::Capabilities;
 use super::connect::Password;
 use super::jute::{DecodeError, Put, Reader};
 use super::op::OpCode;
-use crate::ids::{HistoryId, ServerId, SessionId, Zxid};
-
-/// Maximum number of identities in a forwarded request. Earlier versions of this server disconnect a learner that sends
-/// more.
-pub const IDENTITIES_MAX: usize = 1024;
+use crate::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};
 
 /// Maximum total size, in bytes, of the client identities that are decoded from one packet. A forwarded request that
 /// exceeds this limit is treated as having no identities. Apache has no such limit, so a correct Apache follower can
@@ -70,8 +67,8 @@ packet_types! {
     PING = 5;
     /// Learner to leader: asks whether a session is alive. Leader to learner: the answer.
     REVALIDATE = 6;
-    /// With a zxid other than 0, see [`super::handover`]. Otherwise, leader to learner: completes the learner's oldest
-    /// pending sync. The leader has sent all transactions that the sync waits for.
+    /// With a zxid other than 0, see [`Capabilities::HANDOVER_ACK`]. Otherwise, leader to learner: completes the
+    /// learner's oldest pending sync. The leader has sent all transactions that the sync waits for.
     SYNC = 7;
     /// Leader to observer: a committed transaction.
     INFORM = 8;
@@ -159,7 +156,23 @@ impl QuorumPacket {
     }
 }
 
-/// The data of FOLLOWERINFO and OBSERVERINFO (Apache's `LearnerInfo`).
+/// A server's current epoch and last zxid, as in Apache's class of this name. The greater summary wins an election.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct StateSummary {
+    /// The epoch of the last leader whose history the server has adopted.
+    pub current: Epoch,
+    /// The end of the server's log.
+    pub last: Zxid,
+}
+
+impl StateSummary {
+    fn decode(reader: &mut Reader<'_>) -> Option<Self> {
+        Some(Self { current: Epoch(reader.i32().ok()?.cast_unsigned()), last: Zxid(reader.i64().ok()?) })
+    }
+}
+
+/// The data of FOLLOWERINFO and OBSERVERINFO (Apache's `LearnerInfo`). An Apache learner sends only the first three
+/// fields, and an Apache leader ignores the others.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LearnerInfo {
     /// The learner's `myid`, or `None` if the packet omits it. An Apache leader assigns a negative id to a learner that
@@ -169,45 +182,58 @@ pub struct LearnerInfo {
     pub protocol: i32,
     /// The learner's configuration version, or 0 if omitted.
     pub config_version: i64,
-    /// The id of the transaction history that the learner's data belongs to. Unknown if the learner is an Apache
-    /// server.
+    /// The learner's features.
+    pub capabilities: Capabilities,
+    /// The id of the transaction history that the learner's data belongs to.
     pub history: HistoryId,
-    /// Whether the learner supports closing a session in several transactions. False for Apache servers and for earlier
-    /// releases of this server.
-    ///
-    /// A learner that sets this flag makes two promises. It never lets a client resume a partly closed session. It also
-    /// accepts that the leader answers requests of different sessions out of order.
-    pub ends_in_steps: bool,
+    /// How far the learner's history reaches. ACKEPOCH reports this too, but a learner never sends that packet to a
+    /// leader whose epoch it cannot accept.
+    pub summary: Option<StateSummary>,
 }
 
 impl LearnerInfo {
-    /// Decodes the packet data of any known release. Apache servers send 0, 8, 12 or 20 bytes, and this server sends 28
-    /// or 32, depending on its release. Trailing bytes are ignored, as in Apache.
+    /// The information that an Apache learner sends.
+    pub const fn apache(server: ServerId, config_version: i64) -> Self {
+        Self {
+            server: Some(server),
+            protocol: PROTOCOL_VERSION,
+            config_version,
+            capabilities: Capabilities::NONE,
+            history: HistoryId::UNKNOWN,
+            summary: None,
+        }
+    }
+
+    /// Decodes the packet data. Apache servers send 0, 8, 12 or 20 bytes. Trailing bytes are ignored, as in Apache.
     pub fn decode(data: Option<&[u8]>) -> Self {
         let mut reader = Reader::new(data.unwrap_or_default());
         let server = reader.i64().ok().map(ServerId);
         let (protocol, config_version) = (reader.i32().unwrap_or(1), reader.i64().unwrap_or(0));
-        let history = read_history(&mut reader);
-        let ends_in_steps = reader.i32() == Ok(ENDS_IN_STEPS);
-        Self { server, protocol, config_version, history, ends_in_steps }
+        let (capabilities, history, summary) = match Capabilities::decode(&mut reader) {
+            Some(capabilities) => (capabilities, read_history(&mut reader), StateSummary::decode(&mut reader)),
+            None => (Capabilities::NONE, HistoryId::UNKNOWN, None),
+        };
+        Self { server, protocol, config_version, capabilities, history, summary }
     }
 
-    /// Encodes a `LearnerInfo`. The protocol version is always the current one, and `ends_in_steps` is always true.
-    pub fn to_bytes(server: ServerId, config_version: i64, history: HistoryId) -> Bytes {
-        let mut out = Vec::with_capacity(32);
+    /// Encodes the packet data. Without capabilities, it has only Apache's fields.
+    pub fn to_bytes(self) -> Bytes {
+        let Some(server) = self.server else { return Bytes::new() };
+        let mut out = Vec::with_capacity(48);
         out.put_i64(server.0);
-        out.put_i32(PROTOCOL_VERSION);
-        out.put_i64(config_version);
-        // Write the history id even if it is unknown, because the next field must keep its offset.
-        out.put_i64(history.0.cast_signed());
-        out.put_i32(ENDS_IN_STEPS);
+        out.put_i32(self.protocol);
+        out.put_i64(self.config_version);
+        if self.capabilities != Capabilities::NONE {
+            self.capabilities.encode(&mut out);
+            out.put_i64(self.history.0.cast_signed());
+            if let Some(summary) = self.summary {
+                out.put_i32(summary.current.0.cast_signed());
+                out.put_i64(summary.last.0);
+            }
+        }
         out.into()
     }
 }
-
-/// A learner sends this marker after its history id to say that it supports closing a session in several transactions.
-/// See [`LearnerInfo::ends_in_steps`].
-const ENDS_IN_STEPS: i32 = i32::from_be_bytes(*b"zoo2");
 
 /// The data of LEADERINFO. An Apache leader sends only the protocol version. An Apache learner ignores any bytes after
 /// it.
@@ -215,16 +241,21 @@ const ENDS_IN_STEPS: i32 = i32::from_be_bytes(*b"zoo2");
 pub struct LeaderInfo {
     /// The leader's protocol version.
     pub protocol: i32,
-    /// Whether the leader accepts PING as a heartbeat from a learner that is still synchronizing.
-    pub takes_signs: bool,
-    /// The id of the transaction history that the leader's data belongs to. Unknown if the leader is an Apache server.
+    /// The leader's features.
+    pub capabilities: Capabilities,
+    /// The id of the transaction history that the leader's data belongs to.
     pub history: HistoryId,
 }
 
-/// A marker that is appended after the protocol version if [`LeaderInfo::takes_signs`] is true.
-const TAKES_SIGNS: i32 = i32::from_be_bytes(*b"zoo1");
-
 impl LeaderInfo {
+    /// The information that an Apache leader sends.
+    pub const APACHE: Self = Self::new(Capabilities::NONE, HistoryId::UNKNOWN);
+
+    /// The information of a leader with the current protocol version.
+    pub const fn new(capabilities: Capabilities, history: HistoryId) -> Self {
+        Self { protocol: PROTOCOL_VERSION, capabilities, history }
+    }
+
     /// Decodes the payload of LEADERINFO, as sent by ZooKeeper 3.4 or later, or by this server.
     ///
     /// # Errors
@@ -232,25 +263,21 @@ impl LeaderInfo {
     pub fn decode(data: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(data);
         let protocol = reader.i32()?;
-        let takes_signs = reader.i32() == Ok(TAKES_SIGNS);
-        let history = if takes_signs { read_history(&mut reader) } else { HistoryId::UNKNOWN };
-        Ok(Self { protocol, takes_signs, history })
+        Ok(match Capabilities::decode(&mut reader) {
+            Some(capabilities) => Self { protocol, capabilities, history: read_history(&mut reader) },
+            None => Self { protocol, ..Self::APACHE },
+        })
     }
 
-    /// Encodes the data of the LEADERINFO packet that this server sends as leader.
-    pub fn to_bytes(history: HistoryId) -> Bytes {
-        let mut out = Vec::with_capacity(16);
-        out.put_i32(PROTOCOL_VERSION);
-        out.put_i32(TAKES_SIGNS);
-        put_history(&mut out, history);
+    /// Encodes the packet data. Without capabilities, it has only the protocol version.
+    pub fn to_bytes(self) -> Bytes {
+        let mut out = Vec::with_capacity(20);
+        out.put_i32(self.protocol);
+        if self.capabilities != Capabilities::NONE {
+            self.capabilities.encode(&mut out);
+            out.put_i64(self.history.0.cast_signed());
+        }
         out.into()
-    }
-}
-
-/// Appends the history id after all fields that Apache reads. An unknown id is omitted.
-fn put_history(out: &mut Vec<u8>, history: HistoryId) {
-    if history != HistoryId::UNKNOWN {
-        out.extend_from_slice(&history.0.to_be_bytes());
     }
 }
 
@@ -556,6 +583,7 @@ struct Oversized {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::session_key::KeyUse;
 
     fn sample() -> Vec<QuorumPacket> {
         vec![
@@ -604,8 +632,8 @@ mod tests {
     fn the_encoding_matches_apaches() {
         // The bytes that Java's BinaryOutputArchive writes for QuorumPacket(Leader.PING, 7, null, null).
         assert_eq!(encoded(&sample()[..1]), b"\0\0\0\x05\0\0\0\0\0\0\0\x07\xff\xff\xff\xff\xff\xff\xff\xff");
-        let info = LearnerInfo::to_bytes(ServerId(3), 0x1_0000_000a, HistoryId::UNKNOWN);
-        assert_eq!(&info[..20], b"\0\0\0\0\0\0\0\x03\0\x01\0\0\0\0\0\x01\0\0\0\x0a");
+        let info = LearnerInfo::apache(ServerId(3), 0x1_0000_000a).to_bytes();
+        assert_eq!(&info[..], b"\0\0\0\0\0\0\0\x03\0\x01\0\0\0\0\0\x01\0\0\0\x0a");
     }
 
     #[test]
@@ -692,38 +720,34 @@ mod tests {
     }
 
     #[test]
-    fn learner_info_of_all_versions_is_decoded() {
-        let full = LearnerInfo::to_bytes(ServerId(3), 5, HistoryId(9));
-        let read = |len: usize| LearnerInfo::decode(Some(&full[..len]));
-        let info = |server: Option<i64>, protocol, config_version| LearnerInfo {
-            server: server.map(ServerId),
-            protocol,
-            config_version,
-            history: HistoryId::UNKNOWN,
-            ends_in_steps: false,
-        };
-        let apaches = info(Some(3), 0x10000, 5);
-        assert_eq!(read(32), LearnerInfo { history: HistoryId(9), ends_in_steps: true, ..apaches });
-        assert_eq!(read(28), LearnerInfo { history: HistoryId(9), ..apaches });
+    fn learner_info_of_apache_and_ours() {
+        let apaches = LearnerInfo::apache(ServerId(3), 5);
+        let summary = Some(StateSummary { current: Epoch(2), last: Zxid(7) });
+        let info =
+            LearnerInfo { capabilities: Capabilities::own(KeyUse::InUse), history: HistoryId(9), summary, ..apaches };
+        let ours = info.to_bytes();
+        let read = |len: usize| LearnerInfo::decode(Some(&ours[..len]));
+        assert_eq!(read(48), info);
+        assert_eq!(LearnerInfo::decode(Some(&[&ours[..], b"a later field"].concat())), info);
+        assert_eq!(read(47), LearnerInfo { summary: None, ..info });
         assert_eq!(read(20), apaches);
-        assert_eq!(read(12), info(Some(3), 0x10000, 0));
-        assert_eq!(read(8), info(Some(3), 1, 0));
-        assert_eq!(read(0), info(None, 1, 0));
-        let unnamed = LearnerInfo::to_bytes(ServerId(3), 5, HistoryId::UNKNOWN);
-        assert_eq!(LearnerInfo::decode(Some(&unnamed)), LearnerInfo { ends_in_steps: true, ..apaches });
+        assert_eq!(LearnerInfo::decode(Some(&[&ours[..20], &[0xff; 28]].concat())), apaches);
+        assert_eq!(read(12), LearnerInfo { config_version: 0, ..apaches });
+        assert_eq!(read(8), LearnerInfo { protocol: 1, ..read(12) });
+        assert_eq!(read(0), LearnerInfo { server: None, ..read(8) });
         assert_eq!(LearnerInfo::decode(None), read(0));
     }
 
     #[test]
     fn leader_info_of_apache_and_ours() {
-        let ours = LeaderInfo::to_bytes(HistoryId(5));
-        let read = LeaderInfo { protocol: 0x10000, takes_signs: true, history: HistoryId(5) };
-        assert_eq!(LeaderInfo::decode(&ours), Ok(read));
-        let unknown = LeaderInfo { history: HistoryId::UNKNOWN, ..read };
-        assert_eq!(LeaderInfo::decode(&LeaderInfo::to_bytes(HistoryId::UNKNOWN)), Ok(unknown));
-        let apaches = LeaderInfo { takes_signs: false, ..unknown };
-        assert_eq!(LeaderInfo::decode(&ours[..4]), Ok(apaches));
-        assert_eq!(LeaderInfo::decode(b"\0\x01\0\0????????????"), Ok(apaches));
+        let info = LeaderInfo::new(Capabilities::own(KeyUse::Unused), HistoryId(5));
+        let ours = info.to_bytes();
+        assert_eq!(&ours[..], b"\0\x01\0\0zooc\0\0\0\x0f\0\0\0\0\0\0\0\x05");
+        assert_eq!(LeaderInfo::decode(&ours), Ok(info));
+        assert_eq!(LeaderInfo::decode(&[&ours[..], b"a later field"].concat()), Ok(info));
+        assert_eq!(LeaderInfo::APACHE.to_bytes(), ours[..4]);
+        assert_eq!(LeaderInfo::decode(&ours[..4]), Ok(LeaderInfo::APACHE));
+        assert_eq!(LeaderInfo::decode(b"\0\x01\0\0????????????????"), Ok(LeaderInfo::APACHE));
         assert!(LeaderInfo::decode(&ours[..3]).is_err());
     }
 

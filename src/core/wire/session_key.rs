@@ -2,21 +2,17 @@
 //! `session::password` has the rules for its use.
 //!
 //! The key is replicated state but belongs to no znode, so no client can read it. It is encoded in places that Apache
-//! servers and earlier releases ignore:
+//! servers ignore:
 //! - after the digest of a transaction that changes no znode (a `createSession`, or an error transaction with a
 //!   dedicated error code);
 //! - in a snapshot, in an access control list that no znode uses;
-//! - at the end of the handshake packets between a learner and its leader. These packets do not carry the key itself.
-//!   They only say whether a key is in use.
+//! - in the capability word of the handshake between a learner and its leader, which only says whether a key is in use.
 
 use std::fmt;
-
-use bytes::Bytes;
 
 use super::acl::{Acl, AclList, Id, Perms};
 use super::error_code::ErrorCode;
 use super::op::OpCode;
-use super::quorum::{PacketType, QuorumPacket};
 use super::txn::{TxnDigest, TxnHeader};
 
 /// Random bytes that only servers know.
@@ -160,47 +156,12 @@ impl KeyChange {
 /// handshake.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum KeyUse {
-    /// The server cannot use a key, because it is an Apache server, runs an earlier release, or has keys disabled in
-    /// its configuration.
+    /// The server cannot use a key, because it is an Apache server or has keys disabled in its configuration.
     Unable,
     /// The server supports keys, but none is in use.
     Unused,
     /// The server has a key in use.
     InUse,
-}
-
-/// The tag that shows that the sender supports session password keys. The [`KeyUse`] byte follows it.
-const ABLE: &[u8] = b"key1";
-
-impl KeyUse {
-    /// Appends this `KeyUse` to the data of FOLLOWERINFO, OBSERVERINFO or LEADERINFO, after the fixed fields. Appends
-    /// nothing for `Unable`.
-    pub fn add_to(self, kind: PacketType, info: Bytes) -> Bytes {
-        if self == Self::Unable {
-            return info;
-        }
-        let mut out = info.to_vec();
-        out.resize(info_len(kind), 0);
-        out.extend_from_slice(ABLE);
-        out.push(u8::from(self == Self::InUse));
-        out.into()
-    }
-
-    /// Reads the sender's `KeyUse` from a FOLLOWERINFO, OBSERVERINFO or LEADERINFO packet. Returns `Unable` if the
-    /// packet has none.
-    pub fn read(packet: &QuorumPacket) -> Self {
-        let data = packet.data.as_deref().unwrap_or_default();
-        match data.get(info_len(packet.kind)..).and_then(|rest| rest.strip_prefix(ABLE)) {
-            None => Self::Unable,
-            Some([1, ..]) => Self::InUse,
-            Some(_) => Self::Unused,
-        }
-    }
-}
-
-/// Maximum encoded length of `LeaderInfo` or `LearnerInfo`.
-pub(super) fn info_len(kind: PacketType) -> usize {
-    if kind == PacketType::LEADERINFO { 16 } else { 32 }
 }
 
 #[cfg(test)]
@@ -253,26 +214,6 @@ mod tests {
         KEY.append_to(&mut data, 0);
         assert_eq!(KeyChange::of_record(&data), None);
         assert!((0..withdrawn.len()).all(|len| KeyChange::of_record(&withdrawn[..len]).is_none()));
-    }
-
-    #[test]
-    fn learner_and_leader_info_report_key_support() {
-        use crate::ids::{HistoryId, ServerId};
-        use crate::wire::quorum::{LeaderInfo, LearnerInfo};
-        for history in [HistoryId::UNKNOWN, HistoryId(5)] {
-            let learner = LearnerInfo::to_bytes(ServerId(2), 7, history);
-            let leader = LeaderInfo::to_bytes(history);
-            for key in [KeyUse::Unable, KeyUse::Unused, KeyUse::InUse] {
-                let [learner_key, leader_key] =
-                    [(PacketType::FOLLOWERINFO, &learner), (PacketType::LEADERINFO, &leader)]
-                        .map(|(kind, info)| QuorumPacket::with_data(kind, Zxid(0), key.add_to(kind, info.clone())));
-                assert_eq!([&learner_key, &leader_key].map(KeyUse::read), [key; 2]);
-                let data = learner_key.data.as_deref();
-                assert_eq!(LearnerInfo::decode(data), LearnerInfo::decode(Some(&learner)));
-                let data = leader_key.data.expect("the packet has data");
-                assert_eq!(LeaderInfo::decode(&data), LeaderInfo::decode(&leader));
-            }
-        }
     }
 
     #[test]

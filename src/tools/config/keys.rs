@@ -289,8 +289,6 @@ const NO_SUCH_PART: &[&str] = &[
     "watcherCleanIntervalInSeconds",
     "watcherCleanThreadsNum",
     "watcherCleanThreshold",
-    // Earlier builds of this server needed this key to accept servers that the configuration does not list.
-    "zoo.quorum.acceptUnknown",
 ];
 
 #[cfg(test)]

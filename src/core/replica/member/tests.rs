@@ -28,8 +28,11 @@ use crate::storage::snapshot::SnapshotDone;
 use crate::time::{Instant, WallTime};
 use crate::tree::{self, Tree};
 use crate::wire::acl::AclList;
+use crate::wire::capabilities::Capabilities;
 use crate::wire::op::OpCode;
+use crate::wire::quorum::{LeaderInfo, LearnerInfo, PacketReader, PacketType, QuorumPacket};
 use crate::wire::request::CreateRequest;
+use crate::wire::session_key::KeyUse;
 use crate::zab::{History, HistoryOptions, LinkId};
 
 const PEER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
@@ -144,6 +147,18 @@ fn creation(session: SessionId, xid: i32, path: &str, data: &[u8]) -> (Vec<u8>, 
     create.encode(OpCode::CREATE, &mut body);
     let write = Write::alone(CONNECTION, session, xid, OpCode::CREATE, &body);
     (body, ShardItem::Write(write))
+}
+
+/// Replaces the data of the first packet in `bytes`, if the packet has this type.
+fn edit_first_packet(bytes: &mut Vec<u8>, kind: PacketType, edit: impl FnOnce(&[u8]) -> Bytes) {
+    if !bytes.starts_with(&kind.0.to_be_bytes()) {
+        return;
+    }
+    let mut reader = PacketReader::new(bytes.len());
+    reader.push(&std::mem::take(bytes));
+    let packet = reader.next_packet().expect("a valid packet").expect("a whole packet");
+    QuorumPacket::with_data(kind, packet.zxid, edit(packet.body().expect("the packet has data"))).encode(bytes);
+    bytes.extend_from_slice(&reader.take_rest());
 }
 
 impl World {
@@ -340,17 +355,12 @@ impl World {
     }
 
     fn send_to_leader(&mut self, id: i64, dial: DialId, mut bytes: Vec<u8>) {
-        let mark = bytes.windows(4).position(|word| word == b"key1");
-        if let Some(mark) = mark.filter(|_| self.without_keys.contains(&id)) {
-            bytes[mark..mark + 4].fill(0);
-        }
-        if self.has_apache_learners && bytes.starts_with(&crate::wire::quorum::PacketType::FOLLOWERINFO.0.to_be_bytes())
-        {
-            // Shorten FOLLOWERINFO to Apache's format, which has only 20 bytes of payload after the type, zxid and
-            // length.
-            let len = i32::from_be_bytes(*bytes[12..].first_chunk().expect("a length")) as usize;
-            bytes.drain(36..16 + len);
-            bytes[12..16].copy_from_slice(&20_i32.to_be_bytes());
+        if self.has_apache_learners || self.without_keys.contains(&id) {
+            edit_first_packet(&mut bytes, PacketType::FOLLOWERINFO, |data| {
+                let capabilities =
+                    if self.has_apache_learners { Capabilities::NONE } else { Capabilities::own(KeyUse::Unable) };
+                LearnerInfo { capabilities, ..LearnerInfo::decode(Some(data)) }.to_bytes()
+            });
         }
         let (_, leader, link) = self.links[&id];
         assert_eq!(self.links[&id].0, dial);
@@ -361,9 +371,8 @@ impl World {
     }
 
     fn send_to_link(&mut self, link: LinkId, mut bytes: Vec<u8>) {
-        let mark = bytes.windows(4).position(|word| word == b"zoo1");
-        if let Some(mark) = mark.filter(|_| self.has_apache_leader) {
-            bytes[mark..mark + 4].fill(0);
+        if self.has_apache_leader {
+            edit_first_packet(&mut bytes, PacketType::LEADERINFO, |_| LeaderInfo::APACHE.to_bytes());
         }
         // Drop the bytes if the learner closed the link while this server was down.
         let Some((learner, (dial, ..))) = self.links.iter().find(|(_, (.., other))| *other == link) else {
@@ -812,8 +821,8 @@ fn forwarded_requests_waiting_for_log_space_are_bounded() {
     let body = Bytes::from(vec![0; 900 << 10]);
     let mut packet = Vec::new();
     let request = crate::wire::quorum::ForwardedRequest { session, cxid: 1, op: OpCode::SET_DATA, body };
-    let kind = crate::wire::quorum::PacketType::REQUEST;
-    crate::wire::quorum::QuorumPacket::with_data(kind, Zxid(-1), request.to_bytes()).encode(&mut packet);
+    let kind = PacketType::REQUEST;
+    QuorumPacket::with_data(kind, Zxid(-1), request.to_bytes()).encode(&mut packet);
     let now = world.now();
     let replica = world.servers.get_mut(&3).unwrap();
     let mut waiting_max = 0;
@@ -841,17 +850,17 @@ fn a_stalled_request_of_a_moved_session_is_rejected_even_if_the_session_moves_ba
     let (_, _, second) = world.links[&2];
     let packet = |kind, data| {
         let mut packet = Vec::new();
-        crate::wire::quorum::QuorumPacket::with_data(kind, Zxid(-1), data).encode(&mut packet);
+        QuorumPacket::with_data(kind, Zxid(-1), data).encode(&mut packet);
         packet
     };
     let (body, item) = creation(session, 7, "/late", b"data");
     let ShardItem::Write(write) = item else { panic!("a creation is a write") };
     let body = Bytes::from(body[write.body].to_vec());
     let request = crate::wire::quorum::ForwardedRequest { session, cxid: 7, op: OpCode::CREATE, body };
-    let late = packet(crate::wire::quorum::PacketType::REQUEST, request.to_bytes());
+    let late = packet(PacketType::REQUEST, request.to_bytes());
     let revalidate = || {
         let data = crate::wire::quorum::revalidate_to_bytes(session, 30_000);
-        packet(crate::wire::quorum::PacketType::REVALIDATE, data)
+        packet(PacketType::REVALIDATE, data)
     };
     let now = world.now();
     for is_late in [true, false] {
@@ -971,8 +980,8 @@ fn an_unidentified_peer_on_the_quorum_port_uses_little_memory() {
     replica.handle(now, Event::LinkOpened(link, PEER));
     let mut packet = Vec::new();
     let data = Bytes::from(vec![0; 900 << 10]);
-    let kind = crate::wire::quorum::PacketType::FOLLOWERINFO;
-    crate::wire::quorum::QuorumPacket::with_data(kind, Zxid::ZERO, data).encode(&mut packet);
+    let kind = PacketType::FOLLOWERINFO;
+    QuorumPacket::with_data(kind, Zxid::ZERO, data).encode(&mut packet);
     let mut taken = 0;
     for piece in packet.chunks(16 << 10) {
         replica.handle(now, Event::LinkBytes(link, piece.to_vec()));

@@ -55,8 +55,8 @@ impl Endings {
 
     /// Whether all closing work is done: no `closeSession` request is waiting, and no session is partly closed.
     ///
-    /// A clean shutdown waits until partly closed sessions are fully closed, because the operator may downgrade the
-    /// server next. An older version of the server would keep those sessions alive instead of closing them.
+    /// A clean shutdown waits until partly closed sessions are fully closed, because the operator may roll back to
+    /// Apache next. Apache's server would keep those sessions alive instead of closing them.
     pub(crate) fn is_drained(&self, sessions: &Sessions) -> bool {
         self.askers.is_empty() && !self.line.iter().any(|session| sessions.is_ending(*session))
     }

@@ -9,10 +9,9 @@ use super::{Leader, LeaderAction, LeaderPhase, LinkId};
 use crate::ids::{Epoch, HistoryId, ServerId, Zxid};
 use crate::quorum::Membership;
 use crate::time::Instant;
-use crate::wire::handover;
+use crate::wire::capabilities::Capabilities;
 use crate::wire::jute::Reader;
-use crate::wire::quorum::{LeaderInfo, LearnerInfo, PROTOCOL_VERSION, PacketType, QuorumPacket};
-use crate::wire::state_summary::StateSummary;
+use crate::wire::quorum::{LeaderInfo, LearnerInfo, PROTOCOL_VERSION, PacketType, QuorumPacket, StateSummary};
 use crate::zab::{EPOCH_MAX, History};
 
 impl Leader {
@@ -29,7 +28,7 @@ impl Leader {
         if packet.zxid < Zxid::ZERO || accepted >= EPOCH_MAX {
             return Err(format!("server {} reports the invalid epoch {:#x}", server.0, accepted.0));
         }
-        if self.keeps_waiting(now, id, packet) {
+        if self.keeps_waiting(now, id, packet, info.capabilities.key_use()) {
             return Ok(());
         }
         // A server that reconnects has abandoned its older link, so close that link.
@@ -45,8 +44,8 @@ impl Leader {
         }
         let link = self.links.get_mut(&id).expect("packet() checked that the link exists");
         (link.server, link.observer, link.stage, link.accepted) = (server, observer, Handshake::AwaitEpoch, accepted);
-        link.reports_saved = handover::has_marker(packet);
-        if info.ends_in_steps {
+        link.reports_saved = info.capabilities.contains(Capabilities::HANDOVER_ACK);
+        if info.capabilities.contains(Capabilities::STEPWISE_CLOSE) {
             self.ending_in_steps.insert(server);
         } else {
             self.ending_in_steps.remove(&server);
@@ -67,7 +66,7 @@ impl Leader {
             && accepted > self.epoch
             && self.options.is_member(server)
             // Any other member gets LEADERINFO in the branch below, and refuses to join.
-            && StateSummary::read(packet).is_some_and(|theirs| theirs <= self.summary_of_quorum())
+            && info.summary.is_some_and(|theirs| theirs <= self.summary_of_quorum())
         {
             Self::check_leap(server, accepted, self.epoch)?;
             self.promised_beyond = self.promised_beyond.max(Some(accepted));
@@ -110,7 +109,7 @@ impl Leader {
     }
 
     /// Adopts the history id that a member reports (`told`), if this leader has none of its own. The leader can lack an
-    /// id when the previous leader was an Apache server or an earlier release. Adopting the id spares the member a full
+    /// id when the previous leader was an Apache server. Adopting the id spares the member a full
     /// snapshot, which it would need if the leader used a new id.
     ///
     /// The leader never adopts the id of a history that began with an empty tree or with a restore. The leader's data
@@ -156,8 +155,7 @@ impl Leader {
     }
 
     fn say_epoch(&mut self, now: Instant, id: LinkId) {
-        let info = self.options.key.add_to(PacketType::LEADERINFO, LeaderInfo::to_bytes(self.options.history));
-        let info = handover::add_marker(PacketType::LEADERINFO, &info);
+        let info = LeaderInfo::new(Capabilities::own(self.options.key), self.options.history).to_bytes();
         self.send(id, QuorumPacket::with_data(PacketType::LEADERINFO, self.start_of_epoch(), info));
         let deadline = now + self.options.settings.init_timeout();
         if let Some(link) = self.links.get_mut(&id) {

@@ -1,5 +1,5 @@
 //! Tracks whether all servers of an ensemble support the session password key (see `session::password`). Passwords can
-//! be derived from this key, but Apache servers and earlier releases of this server cannot check them. A client with a
+//! be derived from this key, but Apache servers cannot check them. A client with a
 //! derived password therefore cannot resume its session on those servers.
 
 use std::time::Duration;
@@ -98,8 +98,7 @@ impl Leader {
     /// server cannot verify the passwords that were derived from the key. So the leader first stops using the key, and
     /// gives the clients time to get new passwords. Meanwhile, the leader stores the server's first packet and does not
     /// process it.
-    pub(super) fn keeps_waiting(&mut self, now: Instant, id: LinkId, packet: &QuorumPacket) -> bool {
-        let key = KeyUse::read(packet);
+    pub(super) fn keeps_waiting(&mut self, now: Instant, id: LinkId, packet: &QuorumPacket, key: KeyUse) -> bool {
         let waits = key == KeyUse::Unable && self.admits_unable_at().is_none_or(|at| now < at);
         let link = self.links.get_mut(&id).expect("packet() checked that the link exists");
         link.key = key;

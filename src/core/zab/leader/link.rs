@@ -45,7 +45,8 @@ pub(super) struct Link {
     /// Whether the learner has acknowledged UPTODATE. With that ACK, the learner confirms that its history contains
     /// every write that it has ever acknowledged.
     pub(super) is_proven: bool,
-    /// Whether the learner reports that it has saved the configuration of a handover. See [`crate::wire::handover`].
+    /// Whether the learner reports that it has saved the configuration of a handover. See
+    /// [`crate::wire::capabilities`].
     pub(super) reports_saved: bool,
     /// Whether the learner supports session password keys and has one in use, as reported in its handshake.
     pub(super) key: KeyUse,

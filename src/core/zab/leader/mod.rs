@@ -64,10 +64,9 @@ use crate::wire::acl::Id;
 use crate::wire::connect::Password;
 use crate::wire::jute::DecodeError;
 use crate::wire::quorum::{
-    ForwardedRequest, PacketType, QuorumPacket, decode_revalidate, decode_touches, revalidated_password,
+    ForwardedRequest, PacketType, QuorumPacket, StateSummary, decode_revalidate, decode_touches, revalidated_password,
     revalidated_to_bytes,
 };
-use crate::wire::state_summary::StateSummary;
 
 /// Maximum number of learner connections (links). An ensemble has at most 255 members. Each may have two links, because
 /// it may reconnect before the leader notices that its old link has closed.

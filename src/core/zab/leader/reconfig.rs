@@ -170,9 +170,9 @@ impl Leader {
         }
     }
 
-    /// Handles a learner that disconnects after a configuration has ended this term. Apache's servers and earlier
-    /// releases of this server do not report that they have saved that configuration. They save it and then disconnect,
-    /// so the leader takes the disconnect as their report.
+    /// Handles a learner that disconnects after a configuration has ended this term. Apache's servers do not report
+    /// that they have saved that configuration. They save it and then disconnect, so the leader takes the disconnect as
+    /// their report.
     ///
     /// This assumption fails if the learner crashed before the save. In the worst case, the new members can then start
     /// only while a member of the previous configuration is running. So the leader ignores the disconnect of a learner
@@ -192,7 +192,7 @@ impl Leader {
     }
 
     /// Handles a learner's report that it has saved the configuration of a handover. Confirms the handover to that
-    /// learner once a quorum has saved it. Does nothing outside a handover. See [`crate::wire::handover`].
+    /// learner once a quorum has saved it. Does nothing outside a handover. See [`crate::wire::capabilities`].
     pub(super) fn handle_saved_report(&mut self, id: LinkId) {
         match self.unsaved {
             Some(_) if self.retires_at_tick.is_some() => self.note_saved_by(id),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::*;
 use crate::ids::HistoryId;
 use crate::quorum::Membership;
+use crate::wire::capabilities::Capabilities;
 use crate::wire::op::OpCode;
 use crate::wire::quorum::{LeaderInfo, LearnerInfo};
 use crate::wire::session_key::KeyUse;
@@ -38,12 +39,17 @@ fn packet(kind: PacketType, zxid: Zxid) -> QuorumPacket {
     QuorumPacket::new(kind, zxid)
 }
 
+/// The first packet of an Apache learner.
 fn info(kind: PacketType, server: i64, accepted: u32) -> QuorumPacket {
-    QuorumPacket::with_data(kind, zxid(accepted, 0), LearnerInfo::to_bytes(ServerId(server), 0, HistoryId::UNKNOWN))
+    QuorumPacket::with_data(kind, zxid(accepted, 0), LearnerInfo::apache(ServerId(server), 0).to_bytes())
 }
 
 fn leader_info(history: HistoryId) -> Bytes {
-    crate::wire::handover::add_marker(PacketType::LEADERINFO, &LeaderInfo::to_bytes(history))
+    LeaderInfo::new(Capabilities::own(KeyUse::Unable), history).to_bytes()
+}
+
+fn our_info(server: i64, key: KeyUse) -> LearnerInfo {
+    LearnerInfo { capabilities: Capabilities::own(key), ..LearnerInfo::apache(ServerId(server), 0) }
 }
 
 fn follower_info(server: i64, accepted: u32) -> QuorumPacket {
@@ -52,9 +58,11 @@ fn follower_info(server: i64, accepted: u32) -> QuorumPacket {
 
 /// The first packet of one of our members, which also reports its history.
 fn info_with_history(kind: PacketType, server: i64, accepted: u32, current: u32, last: Zxid) -> QuorumPacket {
-    let info = info(kind, server, accepted);
-    let data = StateSummary { current: Epoch(current), last }.add_to(info.body().unwrap());
-    QuorumPacket { data: Some(data), ..info }
+    let info = LearnerInfo {
+        summary: Some(StateSummary { current: Epoch(current), last }),
+        ..our_info(server, KeyUse::Unable)
+    };
+    QuorumPacket::with_data(kind, zxid(accepted, 0), info.to_bytes())
 }
 
 /// The first packet of a member that has promised `accepted` to a failed leader, and has no newer history.
@@ -195,11 +203,8 @@ fn zk1343_the_epoch_is_above_all_that_a_quorum_has_accepted() {
 fn an_invalid_first_packet_closes_the_link() {
     let data =
         |bytes: &[u8]| QuorumPacket::with_data(PacketType::FOLLOWERINFO, zxid(4, 0), Bytes::copy_from_slice(bytes));
-    let later = QuorumPacket::with_data(
-        PacketType::FOLLOWERINFO,
-        zxid(4, 0),
-        LearnerInfo::to_bytes(ServerId(2), 1, HistoryId::UNKNOWN),
-    );
+    let later =
+        QuorumPacket::with_data(PacketType::FOLLOWERINFO, zxid(4, 0), LearnerInfo::apache(ServerId(2), 1).to_bytes());
     for (packet, words) in [
         (ack(zxid(5, 1)), "the first packet is ACK"),
         (data(&[]), "sent no server id"),
@@ -329,7 +334,7 @@ fn a_leader_without_a_history_id_adopts_that_of_a_member() {
         let options = Options { history: HistoryId(9), is_named, ..options() };
         let mut leader = Leader::new(options, NOW, Epoch(4), Epoch(0), last);
         leader.link_opened(NOW, A);
-        let told = LearnerInfo::to_bytes(ServerId(2), 0, HistoryId(8));
+        let told = LearnerInfo { history: HistoryId(8), ..our_info(2, KeyUse::Unable) }.to_bytes();
         feed(&mut leader, A, QuorumPacket::with_data(PacketType::FOLLOWERINFO, zxid(4, 0), told));
         assert_eq!(leader.history(), HistoryId(taken));
         leader.epochs_saved(NOW, EPOCH, Epoch(0));
@@ -699,7 +704,7 @@ fn a_leader_does_not_step_down_for_a_non_member_or_an_implausible_epoch() {
 fn a_member_raises_the_epoch_by_a_bounded_amount_and_a_non_member_not_at_all() {
     let mut leader = Leader::new(options(), NOW, Epoch(4), Epoch(4), zxid(4, 7));
     let unknown = packet(PacketType::OBSERVERINFO, zxid(70, 0));
-    let unknown = QuorumPacket { data: Some(LearnerInfo::to_bytes(ServerId(9), 0, HistoryId::UNKNOWN)), ..unknown };
+    let unknown = QuorumPacket { data: Some(LearnerInfo::apache(ServerId(9), 0).to_bytes()), ..unknown };
     for (link, packet) in [(A, unknown), (B, info(PacketType::OBSERVERINFO, 4, EPOCH.0 + Epoch::LEAP_MAX + 1))] {
         leader.link_opened(NOW, link);
         leader.packet(NOW, link, packet, &history());
@@ -1084,8 +1089,7 @@ fn a_learner_is_notified_of_sessions_that_moved_away() {
 
 /// Like [`info`], but from a server that supports a session password key.
 fn keyed_info(kind: PacketType, server: i64, key: KeyUse) -> QuorumPacket {
-    let packet = info(kind, server, 4);
-    QuorumPacket { data: packet.data.map(|data| key.add_to(kind, data)), ..packet }
+    QuorumPacket::with_data(kind, zxid(4, 0), our_info(server, key).to_bytes())
 }
 
 fn greets(leader: &mut Leader, link: LinkId, greeting: QuorumPacket) -> Vec<PacketType> {

@@ -7,6 +7,7 @@ use super::sync::record_of;
 use super::{Learner, LearnerAction, LearnerPhase, Refusal};
 use crate::ids::{SessionId, Zxid};
 use crate::wire::acl::Id;
+use crate::wire::capabilities::Capabilities;
 use crate::wire::connect::Password;
 use crate::wire::op::OpCode;
 use crate::wire::quorum::{
@@ -54,7 +55,7 @@ impl Learner {
                 self.act(LearnerAction::TouchesWanted);
                 Ok(())
             }
-            PacketType::SYNC if self.leader_confirms_handover && zxid != Zxid::ZERO => {
+            PacketType::SYNC if self.leader_has(Capabilities::HANDOVER_ACK) && zxid != Zxid::ZERO => {
                 self.act(LearnerAction::HandoverConfirmed);
                 Ok(())
             }
@@ -164,10 +165,10 @@ impl Learner {
         self.send(QuorumPacket { kind: PacketType::REQUEST, zxid: Zxid(-1), data: Some(data), authinfo });
     }
 
-    /// Whether the leader answers [`Learner::ask_about_handover`]. Apache's leader and older versions of ours do not.
+    /// Whether the leader answers [`Learner::ask_about_handover`]. Apache's leader does not.
     /// A learner that is still synchronizing cannot ask.
     pub fn can_ask_about_handover(&self) -> bool {
-        self.leader_confirms_handover && self.phase == LearnerPhase::Following
+        self.leader_has(Capabilities::HANDOVER_ACK) && self.phase == LearnerPhase::Following
     }
 
     /// Asks a leader that hands over whether a quorum has saved the configuration with this `version`. Call this only

@@ -5,10 +5,8 @@ use bytes::Bytes;
 use super::{Learner, LearnerAction, LearnerPhase, Refusal};
 use crate::ids::{Epoch, HistoryId, Zxid};
 use crate::time::Instant;
-use crate::wire::handover;
-use crate::wire::quorum::{LeaderInfo, LearnerInfo, PROTOCOL_VERSION, PacketType, QuorumPacket};
-use crate::wire::session_key::KeyUse;
-use crate::wire::state_summary::StateSummary;
+use crate::wire::capabilities::Capabilities;
+use crate::wire::quorum::{LeaderInfo, LearnerInfo, PROTOCOL_VERSION, PacketType, QuorumPacket, StateSummary};
 use crate::zab::EPOCH_MAX;
 
 /// An impossible zxid. A learner reports it as its last zxid to make any leader send a snapshot. Zero would not work: a
@@ -30,10 +28,15 @@ impl Learner {
         self.heard = now;
         self.phase = LearnerPhase::AwaitLeaderInfo;
         let kind = if self.observer { PacketType::OBSERVERINFO } else { PacketType::FOLLOWERINFO };
-        let info = LearnerInfo::to_bytes(self.options.my_id, self.options.membership.version, self.told_history());
-        let info = handover::add_marker(kind, &self.options.key.add_to(kind, info));
-        let info = StateSummary { current: self.current, last: self.last_logged }.add_to(&info);
-        self.send(QuorumPacket::with_data(kind, Zxid::new(self.accepted, 0), info));
+        let info = LearnerInfo {
+            server: Some(self.options.my_id),
+            protocol: PROTOCOL_VERSION,
+            config_version: self.options.membership.version,
+            capabilities: Capabilities::own(self.options.key),
+            history: self.told_history(),
+            summary: Some(StateSummary { current: self.current, last: self.last_logged }),
+        };
+        self.send(QuorumPacket::with_data(kind, Zxid::new(self.accepted, 0), info.to_bytes()));
     }
 
     /// Handles LEADERINFO. The learner saves a new epoch before acknowledging it, and rejects an older epoch.
@@ -53,7 +56,7 @@ impl Learner {
         let info = packet.body().and_then(|data| LeaderInfo::decode(data));
         let info = info.map_err(|error| Refusal::protocol(format!("LEADERINFO: {error}")))?;
         self.leaders_history = info.history;
-        self.leaders_key = KeyUse::read(packet);
+        self.leaders_capabilities = info.capabilities;
         if info.protocol < PROTOCOL_VERSION {
             return Err(Refusal::protocol(format!("the leader speaks protocol {:#x}", info.protocol)));
         }
@@ -62,8 +65,6 @@ impl Learner {
                        every member, or move this member's data away to take the leader's";
             return Err(Refusal::protocol(why.to_owned()));
         }
-        self.gives_signs = info.takes_signs;
-        self.leader_confirms_handover = handover::has_marker(packet);
         let epoch = packet.zxid.epoch();
         if packet.zxid < Zxid::ZERO || epoch < self.accepted {
             let advice = if self.current >= epoch { IF_AHEAD } else { "" };

@@ -11,7 +11,7 @@
 //!
 //! Installing a large snapshot may take minutes. To keep the link open during that time, the learner sends PING twice
 //! per tick. It does so only if the leader accepts such keep-alive pings
-//! ([`crate::wire::quorum::LeaderInfo::takes_signs`]). That leader then sends nothing until the snapshot is installed.
+//! ([`Capabilities::KEEPALIVE`]). That leader then sends nothing until the snapshot is installed.
 //!
 //! An Apache leader does not accept keep-alive pings, and closes the link after `initLimit`.
 //!
@@ -32,6 +32,7 @@ use self::lease::Lease;
 use super::{INSTALLING, Options, next_action};
 use crate::ids::{Epoch, HistoryId, ServerId, SessionId, Zxid};
 use crate::time::Instant;
+use crate::wire::capabilities::Capabilities;
 use crate::wire::quorum::{PacketType, QuorumPacket};
 use crate::wire::session_key::KeyUse;
 
@@ -197,15 +198,11 @@ pub struct Learner {
     /// The leader's epoch, once known.
     epoch: Epoch,
     leaders_history: HistoryId,
-    leaders_key: KeyUse,
+    leaders_capabilities: Capabilities,
     /// When the last packet arrived or the last disk operation completed.
     heard: Instant,
-    /// Whether the leader accepts keep-alive pings ("signs"), which this learner sends while it waits for its disk. The
-    /// next field, `sign_given`, is the time of the last ping.
-    gives_signs: bool,
+    /// When the last keepalive was sent.
     sign_given: Instant,
-    /// See [`crate::wire::handover`].
-    leader_confirms_handover: bool,
     /// The zxid at which synchronization began. This server already has all records up to it.
     base: Zxid,
     /// The last record given to the log.
@@ -269,10 +266,8 @@ impl Learner {
             last_logged,
             epoch: Epoch(0),
             leaders_history: HistoryId::UNKNOWN,
-            leaders_key: KeyUse::Unable,
+            leaders_capabilities: Capabilities::NONE,
             heard: now,
-            gives_signs: false,
-            leader_confirms_handover: false,
             sign_given: now,
             base: last_logged,
             appended: last_logged,
@@ -383,7 +378,7 @@ impl Learner {
         match self.phase {
             LearnerPhase::Dead | LearnerPhase::SavingAccepted => None,
             phase if phase.is_blocked() => {
-                self.gives_signs.then(|| self.sign_given + self.options.settings.half_tick())
+                self.leader_has(Capabilities::KEEPALIVE).then(|| self.sign_given + self.options.settings.half_tick())
             }
             LearnerPhase::AwaitUpToDate | LearnerPhase::Following => {
                 let silent_until = self.heard + self.options.settings.sync_timeout();
@@ -395,7 +390,7 @@ impl Learner {
 
     /// Sends a keep-alive ping with this learner's progress, if the leader accepts such pings.
     fn give_sign(&mut self, zxid: Zxid) {
-        if self.gives_signs {
+        if self.leader_has(Capabilities::KEEPALIVE) {
             self.send(QuorumPacket::new(PacketType::PING, zxid));
         }
     }
@@ -405,7 +400,7 @@ impl Learner {
     /// Records that pile up while they wait for a COMMIT or for UPTODATE do not cause this back-pressure. The learner
     /// must keep reading to receive that packet.
     pub const fn is_full(&self) -> bool {
-        let is_installing = matches!(self.phase, LearnerPhase::Installing) && self.gives_signs;
+        let is_installing = matches!(self.phase, LearnerPhase::Installing) && self.leader_has(Capabilities::KEEPALIVE);
         let bytes_max = if is_installing { INSTALLING_BYTES_MAX } else { WAITING_BYTES_MAX / 4 };
         self.phase.is_blocked() && self.waiting_bytes > bytes_max
     }
@@ -483,12 +478,16 @@ impl Learner {
 
     /// The key status that the leader announced: whether it supports a session password key, and whether it uses one.
     pub const fn leaders_key(&self) -> KeyUse {
-        self.leaders_key
+        self.leaders_capabilities.key_use()
     }
 
     /// The zxid of the last record that was passed to the log.
     pub const fn appended(&self) -> Zxid {
         self.appended
+    }
+
+    const fn leader_has(&self, capability: Capabilities) -> bool {
+        self.leaders_capabilities.contains(capability)
     }
 
     fn act(&mut self, action: LearnerAction) {

@@ -40,6 +40,10 @@ fn commit(zxid: Zxid) -> QuorumPacket {
     packet(PacketType::COMMIT, zxid)
 }
 
+fn our_leader_info(history: HistoryId) -> Bytes {
+    LeaderInfo::new(Capabilities::own(KeyUse::Unable), history).to_bytes()
+}
+
 fn leader_info(zxid: Zxid) -> QuorumPacket {
     QuorumPacket::with_data(PacketType::LEADERINFO, zxid, Bytes::from_static(&[0, 1, 0, 0]))
 }
@@ -136,8 +140,8 @@ fn registration_carries_the_server_id_the_epochs_and_the_last_zxid() {
             kind,
             zxid(4, 0),
             Bytes::from_static(
-                b"\0\0\0\0\0\0\0\x02\0\x01\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0zoo2zoo3\
-                  zoo4\0\0\0\x03\0\0\0\x03\0\0\0\x09",
+                b"\0\0\0\0\0\0\0\x02\0\x01\0\0\0\0\0\0\0\0\0\0zooc\0\0\0\x07\
+                  \0\0\0\0\0\0\0\0\0\0\0\x03\0\0\0\x03\0\0\0\x09",
             ),
         );
         assert_eq!(actions(&mut learner), [LearnerAction::Send(info)]);
@@ -175,8 +179,6 @@ fn an_epoch_that_was_accepted_before_is_not_counted_and_an_older_one_is_refused(
 
 #[test]
 fn members_join_only_if_both_or_neither_were_restored() {
-    use crate::ids::HistoryId;
-    use crate::wire::quorum::LeaderInfo;
     let (old, unknown) = (HistoryId(7), HistoryId::UNKNOWN);
     let [restored, other] = [1 << 60, 2 << 60].map(|file| old.after_restore(file, true));
     // `expected` is `None` if the learner must refuse to join the leader. It is `Some(true)` if the learner joins and
@@ -194,7 +196,7 @@ fn members_join_only_if_both_or_neither_were_restored() {
         let options = Options { history, is_newly_restored, ..options() };
         let mut learner = Learner::new(options, NOW, false, ServerId(1), Epoch(3), Epoch(3), zxid(3, 9));
         learner.connected(NOW);
-        let info = QuorumPacket::with_data(PacketType::LEADERINFO, START, LeaderInfo::to_bytes(leaders));
+        let info = QuorumPacket::with_data(PacketType::LEADERINFO, START, our_leader_info(leaders));
         let is_refused = is_abandoned(&feed(&mut learner, [info]), "not restored from the same snapshot");
         assert_eq!((!is_refused).then(|| learner.is_of_another_history()), expected, "{history:?} {leaders:?}");
     }
@@ -408,10 +410,7 @@ fn a_leader_that_may_have_lost_its_data_has_to_send_a_snapshot() {
         let options = Options { history: own, ..options() };
         let mut learner = Learner::new(options, NOW, false, ServerId(1), Epoch(4), Epoch(4), zxid(4, 7));
         learner.connected(NOW);
-        learner.packet(
-            NOW,
-            QuorumPacket::with_data(PacketType::LEADERINFO, zxid(epoch, 0), LeaderInfo::to_bytes(leaders)),
-        );
+        learner.packet(NOW, QuorumPacket::with_data(PacketType::LEADERINFO, zxid(epoch, 0), our_leader_info(leaders)));
         learner.epochs_saved(NOW, Epoch(epoch), Epoch(4));
         actions(&mut learner);
         let caused = feed(&mut learner, [packet(kind, to)]);
@@ -469,7 +468,7 @@ fn progress_pings_are_sent_during_installation_if_the_leader_supports_them() {
     for accepts in [true, false] {
         let mut learner = Learner::new(options(), NOW, false, ServerId(1), EPOCH, Epoch(4), zxid(4, 7));
         learner.connected(NOW);
-        let info = LeaderInfo::to_bytes(HistoryId::UNKNOWN);
+        let info = our_leader_info(HistoryId::UNKNOWN);
         let info = if accepts { info } else { info.slice(..4) };
         let caused = feed(&mut learner, [QuorumPacket::with_data(PacketType::LEADERINFO, START, info)]);
         assert!(matches!(caused.last(), Some(LearnerAction::Send(_))), "{caused:?}");
@@ -562,7 +561,7 @@ fn ack_epoch_reports_the_last_records_epoch_if_current_epoch_is_older() {
 #[test]
 fn an_observer_logs_informs_and_acknowledges_no_proposal() {
     let mut learner = in_diff(true);
-    // A leader that runs an older release may also send uncommitted proposals to an observer. The observer logs only
+    // An old Apache leader may also send uncommitted proposals to an observer. The observer logs only
     // the records that come in an INFORM.
     let caused = feed(
         &mut learner,

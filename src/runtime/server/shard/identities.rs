@@ -16,9 +16,7 @@ const BYTES_MAX: usize = 128 << 10;
 // leader accepts.
 const _: () = assert!(BYTES_MAX <= quorum::IDENTITIES_BYTES_MAX);
 
-/// The error when a connection's identities are too large or too many. Their total size must not exceed [`BYTES_MAX`].
-/// Their number is limited for compatibility: a leader that runs an earlier release disconnects a learner that forwards
-/// too many identities.
+/// The error when the total size of a connection's identities would exceed [`BYTES_MAX`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct TooMany {
     /// Whether this is the connection's first rejection. Only the first is logged, because a client may retry forever.
@@ -41,13 +39,13 @@ impl Identities {
     /// Adds newly authenticated identities.
     ///
     /// # Errors
-    /// If a limit would be exceeded. Nothing is added then.
+    /// If the limit would be exceeded. Nothing is added then.
     pub(super) fn add(&mut self, new: Vec<Id<'static>>) -> Result<(), TooMany> {
         // Clients often resend the same credentials. Known identities need no change and no limit check.
         if new.iter().all(|id| self.all.contains(id)) {
             return Ok(());
         }
-        if self.bytes + encoded_len(&new) > BYTES_MAX || self.all.len() + new.len() > quorum::IDENTITIES_MAX {
+        if self.bytes + encoded_len(&new) > BYTES_MAX {
             let is_first = !std::mem::replace(&mut self.has_refused, true);
             return Err(TooMany { is_first });
         }
@@ -101,15 +99,12 @@ mod tests {
     }
 
     #[test]
-    fn identities_are_limited_by_size_and_by_the_count_that_a_leader_accepts() {
+    fn identities_are_limited_by_size() {
         let mut identities = Identities::new(vec![Id::new("ip", "10.0.0.1")]);
         assert_eq!(identities.add(digest(&"u".repeat(600_000))), Err(TooMany { is_first: true }));
         assert_eq!(identities.add(digest(&"u".repeat(100_000))), Ok(()));
         assert_eq!(identities.add(digest(&"v".repeat(100_000))), Err(TooMany { is_first: false }));
         assert_eq!((identities.len(), identities.bytes()), (2, encoded_len(&identities)));
-        let as_many_as_may_be = (0..quorum::IDENTITIES_MAX).flat_map(|number| digest(&number.to_string()));
-        let mut identities = Identities::new(as_many_as_may_be.collect());
-        assert_eq!(identities.add(digest("one more")), Err(TooMany { is_first: true }));
-        assert_eq!(identities.add(digest("7")), Ok(()), "a known identity is accepted again");
+        assert_eq!(identities.add(digest(&"u".repeat(100_000))), Ok(()), "a known identity is accepted again");
     }
 }

@@ -1,7 +1,7 @@
 //! Manages the key from which an ensemble derives session passwords. `session::password` explains how the key is used.
 //!
 //! The leader activates a key once every member has connected and supports keys. It withdraws (deactivates) the key
-//! when a server without key support connects, such as an Apache server or an earlier release.
+//! when a server without key support connects, such as an Apache server.
 //!
 //! After the leader withdraws the key, each member disconnects the clients whose passwords were derived from it. These
 //! clients reconnect, keep their sessions, and receive Apache-style passwords. The server without key support waits
@@ -47,7 +47,7 @@ pub(super) fn finish(zab: &mut Leader, core: &mut Core, plan: KeyPlan, zxid: Zxi
             tracing::info!(
                 target: "ensemble",
                 "switching to Apache's predictable session passwords; clients reconnect once and keep their sessions. \
-                 The cause is a member that runs Apache ZooKeeper or an older zoo-server, or that sets \
+                 The cause is a member that runs Apache ZooKeeper or that sets \
                  zoo.sessionPasswords=apache"
             );
             clients::close_users_of_key(core);

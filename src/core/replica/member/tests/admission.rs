@@ -78,7 +78,7 @@ impl World {
     /// Connects to the leader from `address`, claiming to be server `id`. Returns the rank that the leader gives to the
     /// connection.
     fn call(&mut self, link: u32, address: IpAddr, id: i64) -> LearnerRank {
-        let info = LearnerInfo::to_bytes(ServerId(id), 0, HistoryId::UNKNOWN);
+        let info = LearnerInfo::apache(ServerId(id), 0).to_bytes();
         let mut greeting = Vec::new();
         QuorumPacket::with_data(PacketType::FOLLOWERINFO, Zxid::new(Epoch(1), 0), info).encode(&mut greeting);
         let (link, peer) = (LinkId(link), SocketAddr::new(address, 1));

@@ -148,8 +148,8 @@ fn a_stalled_request_is_rejected_if_its_session_moved_while_it_waited() {
     let revalidate = {
         let mut packet = Vec::new();
         let data = crate::wire::quorum::revalidate_to_bytes(session, 30_000);
-        let kind = crate::wire::quorum::PacketType::REVALIDATE;
-        crate::wire::quorum::QuorumPacket::with_data(kind, Zxid(-1), data).encode(&mut packet);
+        let kind = PacketType::REVALIDATE;
+        QuorumPacket::with_data(kind, Zxid(-1), data).encode(&mut packet);
         packet
     };
     let now = world.now();

@@ -363,7 +363,7 @@ fn a_leader_without_reconfig_enabled_accepts_a_version_unless_a_reconfiguration_
     for (version, is_accepted) in [(zxid(1, 0), true), (zxid(1, 1), false)] {
         let mut leader = new();
         leader.link_opened(NOW, A);
-        let info = LearnerInfo::to_bytes(ServerId(2), version.0, HistoryId::UNKNOWN);
+        let info = LearnerInfo::apache(ServerId(2), version.0).to_bytes();
         let caused = feed(&mut leader, A, QuorumPacket::with_data(PacketType::FOLLOWERINFO, zxid(4, 0), info));
         assert_eq!(is_closed(&caused, A, "later configuration"), !is_accepted, "{version}");
     }

@@ -1,0 +1,102 @@
+//! The capability word, by which our servers recognize each other and each other's features.
+//!
+//! The word follows Apache's fields in FOLLOWERINFO, OBSERVERINFO and LEADERINFO, where Apache's servers ignore it. It
+//! has 64 bits: a tag, and 32 flags. A server ignores flags that it does not know, and any bytes after the fields that
+//! it knows. So a new capability takes the next free flag, and appends its fields.
+
+use super::jute::{Put, Reader};
+use super::session_key::KeyUse;
+
+/// Tells the word from a field that a future Apache release may put in the same place.
+const TAG: i32 = i32::from_be_bytes(*b"zooc");
+
+/// A set of features that a server has in addition to Apache's protocol.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Capabilities(u32);
+
+impl Capabilities {
+    /// The capabilities of an Apache server.
+    pub const NONE: Self = Self(0);
+
+    /// As leader, the server accepts PING as a keepalive from a learner that is still synchronizing.
+    pub const KEEPALIVE: Self = Self(1);
+
+    /// The server supports closing a session in several transactions. It never lets a client resume a partly closed
+    /// session. It also accepts that the leader answers requests of different sessions out of order.
+    pub const STEPWISE_CLOSE: Self = Self(1 << 1);
+
+    /// The server confirms a handover, which is a reconfiguration that names another leader.
+    ///
+    /// If both a leader and its learner have this capability, the learner waits for a confirmation before it
+    /// disconnects. It saves the new configuration, and reports that with a SYNC packet whose zxid is the
+    /// configuration's version. The leader echoes that packet once a quorum has saved the configuration. If no
+    /// confirmation comes, the learner leaves after a timeout.
+    pub const HANDOVER_ACK: Self = Self(1 << 2);
+
+    /// The server supports a session key.
+    const SESSION_KEY: Self = Self(1 << 3);
+
+    /// The server has a session key in use.
+    const SESSION_KEY_IN_USE: Self = Self(1 << 4);
+
+    /// The capabilities of this server.
+    pub const fn own(key: KeyUse) -> Self {
+        let key = match key {
+            KeyUse::Unable => 0,
+            KeyUse::Unused => Self::SESSION_KEY.0,
+            KeyUse::InUse => Self::SESSION_KEY.0 | Self::SESSION_KEY_IN_USE.0,
+        };
+        Self(Self::KEEPALIVE.0 | Self::STEPWISE_CLOSE.0 | Self::HANDOVER_ACK.0 | key)
+    }
+
+    /// Whether this set includes all of `other`.
+    pub const fn contains(self, other: Self) -> bool {
+        self.0 & other.0 == other.0
+    }
+
+    /// Whether the server supports and uses a session key.
+    pub const fn key_use(self) -> KeyUse {
+        match (self.contains(Self::SESSION_KEY), self.contains(Self::SESSION_KEY_IN_USE)) {
+            (false, _) => KeyUse::Unable,
+            (true, false) => KeyUse::Unused,
+            (true, true) => KeyUse::InUse,
+        }
+    }
+
+    pub(super) fn encode(self, out: &mut Vec<u8>) {
+        out.put_i32(TAG);
+        out.put_i32(self.0.cast_signed());
+    }
+
+    /// Reads the word. Returns `None` if there is none, so that the following bytes are not ours either.
+    pub(super) fn decode(reader: &mut Reader<'_>) -> Option<Self> {
+        let (tag, flags) = (reader.i32().ok()?, reader.i32().ok()?);
+        (tag == TAG).then_some(Self(flags.cast_unsigned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_flags_keep_their_places() {
+        for (key, word) in [
+            (KeyUse::Unable, b"zooc\0\0\0\x07"),
+            (KeyUse::Unused, b"zooc\0\0\0\x0f"),
+            (KeyUse::InUse, b"zooc\0\0\0\x1f"),
+        ] {
+            let mut out = Vec::new();
+            Capabilities::own(key).encode(&mut out);
+            assert_eq!(out, word);
+            assert_eq!(Capabilities::decode(&mut Reader::new(word)).map(Capabilities::key_use), Some(key));
+        }
+    }
+
+    #[test]
+    fn unknown_flags_are_ignored() {
+        let later = Capabilities::decode(&mut Reader::new(b"zooc\xff\0\0\x01")).expect("the tag is there");
+        assert!(later.contains(Capabilities::KEEPALIVE) && !later.contains(Capabilities::HANDOVER_ACK));
+        assert_eq!(later.key_use(), KeyUse::Unable);
+    }
+}
